@@ -29,6 +29,8 @@ class AgentConfig:
     labels: the Node has them whenever the agent starts. taints: a new Node begins with them (key, value, effect).
     eviction_hard: below what the node evicts pods, by a kubelet's signals (quantities, percentages); None: its
     defaults. host_paths: whether this agent has the folders that there is one of on a machine (hostpaths.py).
+    system_reserved: quantities by resource name that pods cannot request. pod_max_pids: None for no limit.
+    pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
     """
 
     kubeconfig: Path
@@ -43,7 +45,7 @@ class AgentConfig:
     cluster_domain: str = "cluster.local"
     cluster_cidr: str = "10.244.0.0/16"
     bridge: str = "knarr0"
-    cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni")
+    cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
     port: int = 10250
     bind: str = "0.0.0.0"
     tls_cert: Path | None = None
@@ -59,6 +61,9 @@ class AgentConfig:
     allowed_unsafe_sysctls: tuple[str, ...] = ()
     eviction_hard: Mapping[str, str] | None = None
     host_paths: bool = False
+    system_reserved: Mapping[str, str] = field(default_factory=dict)
+    pod_max_pids: int | None = None
+    pod_routing: str = "auto"
 
     @property
     def real(self) -> bool:
