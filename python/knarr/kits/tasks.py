@@ -1,15 +1,21 @@
-"""asyncio helpers: tasks that are kept alive and whose failures are logged, a latch that combines wake-ups,
-back-off."""
+"""asyncio helpers: owned and supervised background tasks, a latch that combines wake-ups, back-off."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Any
 
 log = logging.getLogger(__name__)
+
+RESTART_SECONDS_FIRST, RESTART_SECONDS_LAST = 0.5, 10.0
+RECOVERY_SECONDS = 2.0
+"""How much longer than its failed run a restarted task must last to count as recovered."""
+STABLE_SECONDS = 60.0
+"""A failure after this long is a new one, and the back-off starts again."""
 
 
 class TaskSet:
@@ -85,3 +91,110 @@ class Backoff:
 
     def reset(self) -> None:
         self._next = 0.0
+
+
+@dataclass(frozen=True)
+class TaskFailure:
+    """critical: the process cannot do its main job without this task."""
+
+    reason: str
+    critical: bool
+
+
+class TaskHealth:
+    """The supervised tasks that are failing now, by name. on_change: called whenever `failures` has changed."""
+
+    def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
+        self.failures: dict[str, TaskFailure] = {}
+        self._on_change = on_change
+
+    def set(self, name: str, failure: TaskFailure | None) -> None:
+        if self.failures.get(name) == failure:
+            return
+        if failure is None:
+            del self.failures[name]
+        else:
+            self.failures[name] = failure
+        self._on_change()
+
+
+@dataclass
+class _Supervised:
+    name: str
+    health: TaskHealth
+    critical: bool
+    recovery: asyncio.TimerHandle | None = None
+
+    def report(self, reason: str | None) -> None:
+        if self.recovery is not None:
+            self.recovery.cancel()
+        self.health.set(self.name, None if reason is None else TaskFailure(reason, self.critical))
+
+
+_current: ContextVar[_Supervised | None] = ContextVar("supervised", default=None)
+
+
+async def supervise(
+    name: str, run: Callable[[], Awaitable[object]], *, critical: bool = True, health: TaskHealth | None = None
+) -> None:
+    """Await `run()` until it returns. Whenever it raises, call it again after a back-off.
+
+    The failure stays in `health` until the task calls `report_healthy`, returns, or outlives its failed run.
+    health: by default that of the supervised task which this one runs in. Without any, failures are only logged.
+    """
+    parent = _current.get()
+    task = _Supervised(name, health or (parent.health if parent else TaskHealth()), critical)
+    loop, backoff = asyncio.get_running_loop(), Backoff(RESTART_SECONDS_FIRST, RESTART_SECONDS_LAST)
+    last_reason = ""
+    _current.set(task)
+    try:
+        while True:
+            began = loop.time()
+            try:
+                # In a task of its own: a failing TaskGroup can leave the task that it runs in marked as cancelling.
+                await asyncio.ensure_future(run())
+                return
+            except (Exception, asyncio.CancelledError) as error:
+                # Awaiting a task that somebody else cancelled also raises CancelledError: that is a failure.
+                if _is_cancelling():
+                    raise
+                reason = describe_error(error)
+                log.error("task failed: task=%s error=%s", name, reason, exc_info=reason != last_reason)
+            task.report(last_reason := reason)
+            lasted = loop.time() - began
+            if lasted > STABLE_SECONDS:
+                backoff.reset()
+                lasted = 0.0
+            await asyncio.sleep(backoff.next())
+            task.recovery = loop.call_later(lasted + RECOVERY_SECONDS, task.report, None)
+    finally:
+        task.report(None)
+        _current.set(parent)
+
+
+def _is_cancelling() -> bool:
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
+def report_failure(reason: str) -> None:
+    """Mark the calling supervised task as failing until `report_healthy`. For loops that retry by themselves."""
+    if (task := _current.get()) is not None:
+        task.report(reason)
+
+
+def report_healthy() -> None:
+    """Mark the calling supervised task as working. Cheap enough to call in every round."""
+    if (task := _current.get()) is not None:
+        task.report(None)
+
+
+def describe_error(error: BaseException) -> str:
+    """One line for an operator. Groups are replaced by their members."""
+    if isinstance(error, BaseExceptionGroup):
+        return "; ".join(dict.fromkeys(describe_error(member) for member in error.exceptions))
+    text, kind = " ".join(str(error).split()), type(error)
+    # The text of a KeyError, for example, means nothing without its type.
+    if not text or (kind.__module__ == "builtins" and not isinstance(error, OSError)):
+        return f"{kind.__name__}: {text}".removesuffix(": ")
+    return text
