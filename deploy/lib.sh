@@ -39,7 +39,7 @@ install_packages() {
 build_packages() { install_packages cc=gcc make=make git=git /usr/share/doc/python3-venv=python3-venv /usr/include/stdlib.h=libc6-dev; }
 node_packages() {
     install_packages containerd=containerd runc=runc /usr/lib/cni/bridge=containernetworking-plugins nft=nftables \
-        iptables=iptables conntrack=conntrack ip=iproute2 busybox=busybox-static mount=mount ps=procps
+        iptables=iptables conntrack=conntrack ip=iproute2 busybox=busybox-static mount=mount ps=procps modprobe=kmod
 }
 
 # what a node needs whose pods run on Docker
@@ -56,10 +56,10 @@ need_rust() {
 # local_images: $images is an archive of the images that the examples run, built on this machine
 local_images() {
     images=.cache/images.tar
-    [ ! -e $images ] || [ deploy/images/build.py -nt $images ] || return 0
-    say "building the local image"
     mkdir -p .cache
-    .venv/bin/python deploy/images/build.py $images
+    .venv/bin/python deploy/images/build.py $images.new
+    # An unchanged archive keeps its timestamp, so it is not loaded again.
+    if cmp -s $images.new $images; then rm $images.new; else mv $images.new $images; fi
 }
 
 need_python() {
