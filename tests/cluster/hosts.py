@@ -91,6 +91,7 @@ def hosts(count: int) -> Iterator[list[tuple[str, str]]]:
             name, far = f"kn{number}-{i}", f"vkn{number}-{i}"
             ip("netns", "add", name)
             made.append((name, f"{net}.{10 + i}"))
+            reset_sysctls(name)
             ip("link", "add", far, "type", "veth", "peer", "name", "eth0", "netns", name)
             ip("link", "set", far, "master", bridge, "up")
             ip("-n", name, "address", "add", f"{net}.{10 + i}/24", "dev", "eth0")
@@ -102,6 +103,12 @@ def hosts(count: int) -> Iterator[list[tuple[str, str]]]:
         for name, _ in made:
             run("ip", "netns", "delete", name)
         run("ip", "link", "delete", bridge)
+
+
+def reset_sysctls(namespace: str) -> None:
+    """Start like a stock kernel, which neither forwards packets nor filters bridged ones."""
+    settings = ("net.ipv4.ip_forward=0", "net.bridge.bridge-nf-call-iptables=0")
+    ip("netns", "exec", namespace, "sysctl", "--ignore", "--write", *settings)
 
 
 def ip(*arguments: str) -> str:

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from pathlib import Path
 from typing import Any
 
 from knarr.client import Client, Informer, Resource
 from knarr.client.informer import ObjectSink
-from knarr.network import docker, routing
+from knarr.network import docker, kernel, routing
 from knarr.network.routes import Peer, peer_of
 
 log = logging.getLogger("knarr.network")
 
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
-FORWARDING = Path("/proc/sys/net/ipv4/ip_forward")
 GATHER_SECONDS = 0.05
 LOOK_SECONDS = 10.0
 """Interval of checks for changes by others."""
@@ -65,8 +63,7 @@ class PodRoutes:
         self._changed.set()
 
     def _apply(self, peers: dict[str, Peer]) -> None:
-        if FORWARDING.read_text().strip() != "1":
-            FORWARDING.write_text("1")  # node ports lead to pods on other nodes even before a pod runs here
+        kernel.configure()
         docker.let_through(self._cluster_cidr)
         own = peers.pop(self._node, None)
         if own is None or (not peers and self._clean):

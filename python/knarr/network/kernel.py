@@ -1,0 +1,67 @@
+"""The kernel modules and sysctls that the node's network needs, in the network namespace of the current thread."""
+
+from __future__ import annotations
+
+import logging
+import os
+import subprocess
+from pathlib import Path
+
+log = logging.getLogger("knarr.network")
+
+MODULES = {
+    "br_netfilter": "Services and network policies between pods of one node",
+    "bridge": "the pod network",
+    "veth": "the pod network",
+    "nf_tables": "Services and network policies",
+    "nf_conntrack": "Services and network policies",
+    "nf_nat": "Services and masquerading",
+    "vxlan": "tunnels to other nodes",
+}
+"""What each module is needed for. The kernel loads all but br_netfilter on demand."""
+BRIDGE_FILTER = "net.bridge.bridge-nf-call-iptables"
+"""Without it, the bridge passes a reply from a pod of the same node on without undoing the Service's DNAT."""
+SYSCTLS = {"net.ipv4.ip_forward": "1", BRIDGE_FILTER: "1"}
+HINT = "install kmod and the modules of the running kernel, and check that /proc/sys is writable"
+SYSCTL_DIR = Path("/proc/sys")
+MODPROBE_SECONDS_MAX = 60
+# The defaults of kube-proxy.
+CONNECTIONS_PER_CPU, CONNECTIONS_MIN = 32768, 131072
+
+
+def configure() -> None:
+    """Load br_netfilter and set the sysctls that differ. Raises OSError."""
+    for name, value in SYSCTLS.items():
+        path = sysctl_path(name)
+        if name == BRIDGE_FILTER and not path.exists():
+            load_module("br_netfilter")
+        if path.read_text().strip() != value:
+            path.write_text(value)
+            log.info("sysctl set: name=%s value=%s", name, value)
+    raise_connection_limit()
+
+
+def sysctl_path(name: str) -> Path:
+    return SYSCTL_DIR.joinpath(*name.split("."))
+
+
+def load_module(name: str) -> None:
+    """Raises OSError."""
+    try:
+        subprocess.run(["modprobe", name], capture_output=True, text=True, check=True, timeout=MODPROBE_SECONDS_MAX)
+    except subprocess.CalledProcessError as error:
+        raise OSError(f"`modprobe {name}` failed: {error.stderr.strip()}") from None
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise OSError(f"`modprobe {name}` failed: {error}") from None
+
+
+def raise_connection_limit() -> None:
+    """The kernel's default can be as low as 8,192 tracked connections. A higher limit than ours stays."""
+    path = sysctl_path("net.netfilter.nf_conntrack_max")
+    desired = max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN)
+    try:
+        if 0 < int(path.read_text()) < desired:
+            path.write_text(str(desired))
+    except OSError as error:
+        # It appears with the first NAT rule, and only the machine's first network namespace may change it.
+        log.debug("could not raise the limit of tracked connections: error=%s", error)
