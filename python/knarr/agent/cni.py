@@ -7,11 +7,14 @@ Traffic that leaves the pod network is masqueraded by a table of the node, not b
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from pathlib import Path
 
 from knarr.kits.paths import write_atomic
 
 CONFLIST = "10-knarr.conflist"
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+RESULTS = Path("/var/lib/cni/results")
 
 
 def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> dict[str, object]:
@@ -52,9 +55,31 @@ def write(conf_dir: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Pat
 
 
 def ranges(conf_dir: Path) -> tuple[str, ...]:
-    """The ranges that an earlier run wrote there; empty if there is no such file."""
+    """The ranges that an earlier run wrote there; empty if there is no such file, or a power cut has damaged it."""
     try:
         plugins = json.loads((conf_dir / CONFLIST).read_bytes())["plugins"]
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):
         return ()
     return tuple(each["subnet"] for (each,) in plugins[0]["ipam"]["ranges"])
+
+
+def recover_after_boot(ipam_dir: Path, network: str, results: Path = RESULTS) -> None:
+    """Release the addresses that pods had before the machine booted. Call it before any sandbox is created.
+
+    Without a recorded boot nothing is released, because the pods of an earlier release may still be running.
+    """
+    record, boot = ipam_dir / "boot-id", BOOT_ID.read_bytes()
+    if record.exists():
+        if record.read_bytes() == boot:
+            return
+        for path in (ipam_dir / network).glob("*"):
+            # The plugin goes on after its last address, so new pods do not get those that the API still shows.
+            if not path.name.startswith(("last_reserved_ip", "lock")):
+                path.unlink()
+        # libcni does not sync its records, and older versions cannot delete a network whose record is empty.
+        for path in (*results.glob(f"{network}-*"), *results.glob("cni-loopback-*")):
+            with suppress(FileNotFoundError):
+                if not path.stat().st_size:
+                    path.unlink()
+    ipam_dir.mkdir(parents=True, exist_ok=True)
+    write_atomic(record, boot)
