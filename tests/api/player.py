@@ -11,7 +11,7 @@ the body in YAML or JSON. Names that are not headers steer the exchange:
     until: 200 | .path     ask again until the answer has this code or a value at this path, for 20 seconds
 
 The answer is the code, the shown headers, and the body line by line: `.path = value` for JSON, one block for each line
-of a stream. ${ns} is the namespace of the file.
+of a stream. ${ns} is the namespace of the file, and ${years_ago} is a time whose age is 6y358d on any day.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import yaml
@@ -78,7 +79,8 @@ class Player:
 
     def __init__(self, target: Target, namespace: str) -> None:
         self.target = target
-        self.kept = {"ns": namespace}
+        years_ago = datetime.now(UTC) - timedelta(days=6 * 365 + 358, hours=12)
+        self.kept = {"ns": namespace, "years_ago": f"{years_ago:%Y-%m-%dT%H:%M:%SZ}"}
 
     def ask(self, question: str) -> str:
         lines = question.split("\n")
