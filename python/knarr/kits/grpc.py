@@ -86,8 +86,8 @@ def unix_channel(endpoint: str) -> grpc.aio.Channel:
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
         ("grpc.enable_http_proxy", 0),
         # Reconnect quickly to a restarted runtime: gRPC's own back-off grows to two minutes.
+        # Leave grpc.min_reconnect_backoff_ms alone: despite its name, it is the timeout for connecting.
         ("grpc.initial_reconnect_backoff_ms", 100),
-        ("grpc.min_reconnect_backoff_ms", 100),
         ("grpc.max_reconnect_backoff_ms", 1000),
         ("grpc.use_local_subchannel_pool", 1),
         # containerd's Go server validates :authority, and a socket's path is not a valid one.
