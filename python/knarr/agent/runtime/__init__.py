@@ -15,6 +15,7 @@ from enum import Enum
 from typing import Literal, Protocol
 
 __all__ = [
+    "CgroupDriver",
     "Container",
     "ContainerSpec",
     "ContainerState",
@@ -34,6 +35,8 @@ __all__ = [
     "SandboxSpec",
     "Security",
 ]
+
+CgroupDriver = Literal["cgroupfs", "systemd"]
 
 
 class RuntimeCallError(Exception):
@@ -60,13 +63,15 @@ class ContainerState(Enum):
 
 @dataclass(frozen=True)
 class RuntimeInfo:
-    """name and version of the runtime; `network_ready` with the runtime's words when it is not."""
+    """name and version of the runtime; `network_ready` with the runtime's words when it is not. cgroup_driver: with
+    "systemd", a sandbox's cgroup_parent must be the path of a slice."""
 
     name: str
     version: str
     ready: bool = True
     network_ready: bool = True
     message: str = ""
+    cgroup_driver: CgroupDriver = "cgroupfs"
 
 
 @dataclass(frozen=True)

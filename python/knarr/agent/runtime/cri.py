@@ -7,6 +7,7 @@ runtime has neither, `events()` ends at once, and the caller lists the container
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
@@ -16,6 +17,7 @@ from knarr.kits.grpc import Service, unix_channel
 
 from .. import netns
 from . import (
+    CgroupDriver,
     Container,
     ContainerSpec,
     ContainerState,
@@ -39,6 +41,9 @@ log = logging.getLogger(__name__)
 
 CALL_SECONDS = 120.0
 """Any call but pulls and stops: kubelet's --runtime-request-timeout."""
+INFO_SECONDS = 30.0
+PULL_SECONDS = 4 * 3600.0
+"""The CRI reports no progress of a pull. containerd 1.7 and later end a stalled one themselves."""
 
 _STATES = {
     pb.CONTAINER_CREATED: ContainerState.CREATED,
@@ -62,13 +67,14 @@ class CriRuntime:
         self._runtime = Service(self._channel, services["RuntimeService"], translate)
         self._images = Service(self._channel, services["ImageService"], translate)
         self._events = Service(self._channel, events_pb2.DESCRIPTOR.services_by_name["Events"], translate)
+        self._driver: CgroupDriver | None = None
 
     async def _call(self, method: str, request: Any, timeout_seconds: float | None = CALL_SECONDS) -> Any:
         return await self._runtime.call(method, request, timeout_seconds)
 
     async def info(self) -> RuntimeInfo:
-        version = await self._call("Version", pb.VersionRequest(version="v1"), 5.0)
-        status = await self._call("Status", pb.StatusRequest(), 5.0)
+        version = await self._call("Version", pb.VersionRequest(version="v1"), INFO_SECONDS)
+        status = await self._call("Status", pb.StatusRequest(), INFO_SECONDS)
         conditions = {c.type: c for c in status.status.conditions}
         ready, network = conditions.get("RuntimeReady"), conditions.get("NetworkReady")
         return RuntimeInfo(
@@ -77,7 +83,24 @@ class CriRuntime:
             ready=ready is None or ready.status,
             network_ready=network is None or network.status,
             message=" ".join(c.message for c in (ready, network) if c is not None and not c.status),
+            cgroup_driver=await self._cgroup_driver(),
         )
+
+    async def _cgroup_driver(self) -> CgroupDriver:
+        """containerd has RuntimeConfig only since 2.0. Before that, its verbose status shows its configuration."""
+        if self._driver is None:
+            try:
+                config = await self._call("RuntimeConfig", pb.RuntimeConfigRequest(), INFO_SECONDS)
+            except RuntimeCallError as error:
+                if "Unimplemented" not in str(error):
+                    raise
+                config = pb.RuntimeConfigResponse()
+            if config.HasField("linux"):
+                self._driver = "systemd" if config.linux.cgroup_driver == pb.SYSTEMD else "cgroupfs"
+            else:
+                status = await self._call("Status", pb.StatusRequest(verbose=True), INFO_SECONDS)
+                self._driver = _configured_driver(json.loads(status.info.get("config") or "{}"))
+        return self._driver
 
     # Sandboxes
 
@@ -176,7 +199,7 @@ class CriRuntime:
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         request = pb.ExecSyncRequest(container_id=container_id, cmd=command, timeout=timeout_seconds)
-        limit = timeout_seconds + 10.0 if timeout_seconds else None
+        limit = timeout_seconds + CALL_SECONDS if timeout_seconds else None
         answer = await self._call("ExecSync", request, limit)
         return ExecResult(answer.exit_code, answer.stdout, answer.stderr)
 
@@ -235,7 +258,7 @@ class CriRuntime:
             sandbox_config=sandbox_config(sandbox),
         )
         try:
-            return str((await self._images.call("PullImage", request, None)).image_ref)
+            return str((await self._images.call("PullImage", request, PULL_SECONDS)).image_ref)
         except RuntimeCallError as error:
             raise ImagePullError(str(error)) from None
 
@@ -282,6 +305,14 @@ class CriRuntime:
         except RuntimeCallError as error:
             if not error.not_found:
                 raise
+
+
+def _configured_driver(config: Mapping[str, Any]) -> CgroupDriver:
+    """The driver of the default runtime in the configuration of containerd 1.x's CRI plugin."""
+    section = config.get("containerd") or {}
+    default = (section.get("runtimes") or {}).get(section.get("defaultRuntimeName")) or {}
+    options = {name.lower(): value for name, value in (default.get("options") or {}).items()}
+    return "systemd" if options.get("systemdcgroup") or config.get("systemdCgroup") else "cgroupfs"
 
 
 def _sandbox(s: Any, ips: tuple[str, ...]) -> Sandbox:

@@ -16,6 +16,7 @@ from typing import Any
 from knarr.containerd import full_name
 
 from .. import (
+    CgroupDriver,
     Container,
     ContainerSpec,
     ContainerState,
@@ -51,6 +52,14 @@ def sandbox_name(spec: SandboxSpec) -> str:
 
 def container_name(spec: ContainerSpec, box: SandboxSpec) -> str:
     return f"k8s_{spec.name}_{box.name}_{box.namespace}_{box.uid}_{spec.attempt}"
+
+
+def parent_for(driver: CgroupDriver, path: str) -> str:
+    """Docker's CgroupParent for a pod's cgroup. With systemd it is the name of a slice. Pods that an earlier release
+    started have no slice, and stay in Docker's default one."""
+    if driver == "cgroupfs":
+        return path
+    return path.rpartition("/")[2] if path.endswith(".slice") else ""
 
 
 @dataclass(frozen=True)
@@ -163,9 +172,8 @@ def _labels(kind: str, facts: Document, labels: Mapping[str, str], annotations: 
 
 
 def _user(security: Security) -> str:
-    if security.user is None:
-        return security.username
-    return str(security.user) if security.group is None else f"{security.user}:{security.group}"
+    user = security.username if security.user is None else str(security.user)
+    return user if security.group is None else f"{user or 0}:{security.group}"
 
 
 def _security(security: Security) -> list[str]:

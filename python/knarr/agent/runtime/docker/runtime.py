@@ -24,6 +24,7 @@ from knarr.kits import netns
 from knarr.kits.paths import write_atomic
 
 from .. import (
+    CgroupDriver,
     Container,
     ContainerSpec,
     ContainerStats,
@@ -46,6 +47,7 @@ from .streams import REFUSED, Process, Session, Streams, forward_ports, run_comm
 log = logging.getLogger(__name__)
 
 Mirrors = Callable[[str], Sequence[tuple[str, Mapping[str, str] | None]]]
+INFO_SECONDS = 30.0
 EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0)
 """The Engine records an exit code shortly after the output has ended."""
 
@@ -64,20 +66,21 @@ class DockerRuntime:
         self._mirrors, self._machine = mirrors, machine
         self._pulled = folder / "pulled.json"
         self._streams = Streams()
-        self._systemd: bool | None = None
+        self._driver: CgroupDriver | None = None
         self._references: dict[str, str] = {}
         self._cpu: dict[str, tuple[int, int]] = {}
 
     async def info(self) -> RuntimeInfo:
-        version = await self._engine.call("GET", "/version", timeout_seconds=5.0)
+        version = await self._engine.call("GET", "/version", timeout_seconds=INFO_SECONDS)
         network = self._plugins.configured()
         why = "" if network else "cni config uninitialized"
-        return RuntimeInfo("docker", version["Version"], network_ready=network, message=why)
+        driver = await self._cgroup_driver()
+        return RuntimeInfo("docker", version["Version"], network_ready=network, message=why, cgroup_driver=driver)
 
     # Sandboxes
 
     async def run_sandbox(self, spec: SandboxSpec) -> str:
-        parent = await self._cgroup_parent(spec)
+        parent = convert.parent_for(await self._cgroup_driver(), spec.cgroup_parent)
         document = convert.sandbox_document(spec, self._pause, parent, self._machine)
         sandbox_id = await self._create(convert.sandbox_name(spec), document)
         try:
@@ -129,7 +132,7 @@ class DockerRuntime:
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str:
         if not (await self.sandbox(sandbox_id)).ready:
             raise RuntimeCallError(f"sandbox {sandbox_id} is not running")
-        parent = await self._cgroup_parent(sandbox)
+        parent = convert.parent_for(await self._cgroup_driver(), sandbox.cgroup_parent)
         document = convert.container_document(sandbox_id, spec, sandbox, parent, self._machine)
         await asyncio.to_thread(_make_sources, spec)
         return await self._create(convert.container_name(spec, sandbox), document)
@@ -189,12 +192,11 @@ class DockerRuntime:
             # in containerd's words, which the agent knows
             raise RuntimeCallError(f'name "{name}" is reserved for "{taken["Id"]}"') from None
 
-    async def _cgroup_parent(self, spec: SandboxSpec) -> str:
-        """With the cgroup driver systemd, parents are slices, which systemd makes: those containers have no pod's
-        group."""
-        if self._systemd is None:
-            self._systemd = (await self._engine.call("GET", "/info"))["CgroupDriver"] == "systemd"
-        return "" if self._systemd else spec.cgroup_parent
+    async def _cgroup_driver(self) -> CgroupDriver:
+        if self._driver is None:
+            info = await self._engine.call("GET", "/info")
+            self._driver = "systemd" if info["CgroupDriver"] == "systemd" else "cgroupfs"
+        return self._driver
 
     async def _forgiving(
         self,
