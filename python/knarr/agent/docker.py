@@ -21,7 +21,9 @@ from .runtime.docker.runtime import DockerRuntime
 from .stores import DockerStore
 
 START_SECONDS = 30.0
-"""How long an Engine may take to start: at boot, the node may be there before it."""
+"""How long an Engine may take to open its socket."""
+BOOT_SECONDS = 300.0
+"""The same when the agent starts: at boot, it may be there long before the Engine."""
 LOOK_SECONDS = 0.2
 
 
@@ -48,7 +50,7 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
     """Wait for the Engine, and give it the image of sandboxes. Raises AgentError."""
     runtime = runtime_of(config, registries)
     try:
-        await answering(config.docker_endpoint)
+        await answering(config.docker_endpoint, BOOT_SECONDS)
         if await runtime.image(config.sandbox_image) is None:
             store = DockerStore(Engine(config.docker_endpoint))
             try:
@@ -85,13 +87,16 @@ async def _remove_lost(instance: str) -> None:
 
 
 async def answering(endpoint: str, seconds: float = START_SECONDS) -> None:
-    """Wait until the Engine responds. Raises AgentError, also if it is too old."""
+    """Wait until the Engine responds. Raises AgentError, also if it is too old.
+
+    seconds: how long to retry. An Engine that is starting accepts the request, and has the time of any call for it.
+    """
     engine = Engine(endpoint)
     until = asyncio.get_running_loop().time() + seconds
     try:
         while True:
             try:
-                await engine.call("GET", "/info", timeout_seconds=10.0)
+                await engine.call("GET", "/info")
                 return
             except RuntimeCallError as error:
                 if "too old" in str(error):
@@ -99,7 +104,7 @@ async def answering(endpoint: str, seconds: float = START_SECONDS) -> None:
                 if asyncio.get_running_loop().time() >= until:
                     where = endpoint or SOCKET
                     hint = "apt-get install docker.io and start it, or omit --runtime docker"
-                    raise AgentError(f"no Docker Engine responds on {where}", hint) from None
+                    raise AgentError(f"no Docker Engine responds on {where}: {error.details}", hint) from None
             await asyncio.sleep(LOOK_SECONDS)
     finally:
         await engine.close()

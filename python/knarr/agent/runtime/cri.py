@@ -35,6 +35,7 @@ from . import (
     Security,
 )
 from ._cri import cri_pb2 as pb
+from .disk import flush_images
 from .grpc import translate
 
 log = logging.getLogger(__name__)
@@ -258,9 +259,18 @@ class CriRuntime:
             sandbox_config=sandbox_config(sandbox),
         )
         try:
-            return str((await self._images.call("PullImage", request, PULL_SECONDS)).image_ref)
+            before = await self.image(reference)
+            pulled = str((await self._images.call("PullImage", request, PULL_SECONDS)).image_ref)
+            if before is None or pulled not in (before.id, *before.digests):
+                await self.flush_images()
+            return pulled
         except RuntimeCallError as error:
             raise ImagePullError(str(error)) from None
+
+    async def flush_images(self) -> None:
+        """Make the images that the runtime has unpacked survive a power cut."""
+        if (filesystem := await self.image_filesystem()) is not None:
+            await asyncio.to_thread(flush_images, filesystem.mountpoint)
 
     async def remove_image(self, reference: str) -> None:
         request = pb.RemoveImageRequest(image=pb.ImageSpec(image=reference))

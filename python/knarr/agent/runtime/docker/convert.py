@@ -108,6 +108,7 @@ def container_document(
         "sandbox": sandbox_id,
         "image": spec.image_name or spec.image,
         "log": f"{box.log_directory}/{spec.log_path}" if spec.log_path else "",
+        "unified": dict(spec.limits.unified),
     }
     pid = "host" if shared.host_pid else f"container:{sandbox_id}" if shared.share_process else ""
     return {

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 import struct
 from collections.abc import AsyncIterator, Mapping
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from .. import RuntimeCallError
+from ..disk import flush_images
 
 if TYPE_CHECKING:
     import aiohttp
@@ -55,8 +57,10 @@ class Engine:
         body: Any = None,
         headers: Mapping[str, str] | None = None,
         timeout_seconds: float | None = None,
+        stall_seconds: float | None = None,
     ) -> AsyncIterator[bytes]:
-        """The response's body in pieces. body: a value for JSON, or an iterator of bytes."""
+        """The response's body in pieces. body: a value for JSON, or an iterator of bytes. stall_seconds: how long the
+        Engine may send nothing."""
         import aiohttp
 
         if self._session is None:
@@ -67,7 +71,7 @@ class Engine:
         if body is None:
             given = {}
         url = f"http://docker{await self._prefix(path)}{path}{_query(query)}"
-        limit = aiohttp.ClientTimeout(total=timeout_seconds)
+        limit = aiohttp.ClientTimeout(total=timeout_seconds, sock_read=stall_seconds)
         try:
             from yarl import URL
 
@@ -80,7 +84,8 @@ class Engine:
         except TimeoutError:
             raise RuntimeCallError(f"Docker did not answer {method} {path} in time", timed_out=True) from None
         except (aiohttp.ClientError, OSError) as error:
-            raise RuntimeCallError(f"cannot reach Docker at {self.path}: {error}") from None
+            cause = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else str(error)
+            raise RuntimeCallError(f"cannot reach Docker at {self.path}: {cause}", details=cause) from None
 
     async def lines(
         self,
@@ -89,16 +94,39 @@ class Engine:
         query: Mapping[str, Any] | None = None,
         body: Any = None,
         headers: Mapping[str, str] | None = None,
+        stall_seconds: float | None = None,
     ) -> AsyncIterator[Any]:
         """JSON documents, one on each line, as events and the progress of a pull arrive."""
         rest = b""
-        async for piece in self.stream(method, path, query, body, headers):
+        async for piece in self.stream(method, path, query, body, headers, stall_seconds=stall_seconds):
             *lines, rest = (rest + piece).split(b"\n")
             for line in lines:
                 if line.strip():
                     yield json.loads(line)
         if rest.strip():
             yield json.loads(rest)
+
+    async def complete(
+        self,
+        path: str,
+        query: Mapping[str, Any],
+        body: Any = None,
+        headers: Mapping[str, str] | None = None,
+        stall_seconds: float | None = None,
+    ) -> None:
+        """Run a pull or a load to its end. These report a failure among their progress lines, after status 200."""
+        async for line in self.lines("POST", path, query, body, headers, stall_seconds):
+            if failure := (line.get("errorDetail") or {}).get("message") or line.get("error"):
+                raise RuntimeCallError(failure)
+
+    async def flush_images(self) -> None:
+        """Make the images that the Engine has unpacked survive a power cut."""
+        await asyncio.to_thread(flush_images, (await self.call("GET", "/info"))["DockerRootDir"])
+
+    async def tag(self, name: str, new_name: str) -> None:
+        """new_name: with a tag."""
+        repository, _, tag = new_name.rpartition(":")
+        await self.call("POST", f"/images/{name_path(name)}/tag", {"repo": repository, "tag": tag})
 
     async def hijack(self, path: str, query: Mapping[str, Any] | None = None, body: Any = None) -> Connection:
         """A call whose connection carries the streams of a process afterwards."""
@@ -114,11 +142,15 @@ class Engine:
             raise RuntimeCallError(f"cannot reach Docker at {self.path}: {error}") from None
         try:
             writer.write(head.encode() + data)
-            answer = (await reader.readuntil(b"\r\n\r\n")).decode(errors="replace")
+            async with asyncio.timeout(CALL_SECONDS):
+                answer = (await reader.readuntil(b"\r\n\r\n")).decode(errors="replace")
             code = int(answer.split()[1])
             if code >= 400:
                 size = re.search(r"(?i)\r\ncontent-length: *(\d+)", answer)
                 raise refused(code, await reader.readexactly(int(size[1]) if size else 0))
+        except TimeoutError:
+            writer.close()
+            raise RuntimeCallError(f"Docker did not answer POST {path} in time", timed_out=True) from None
         except (asyncio.IncompleteReadError, OSError) as error:
             writer.close()
             raise RuntimeCallError(f"Docker closed the connection of {path}: {error}") from None
@@ -132,7 +164,7 @@ class Engine:
         if path == "/version":
             return ""
         if not self._version:
-            told = await self.call("GET", "/version", timeout_seconds=10.0)
+            told = await self.call("GET", "/version")
             if _numbers(told["ApiVersion"]) < API:
                 raise RuntimeCallError(f"Docker {told['Version']} is too old: 20.10 or later is needed")
             least = _numbers(told.get("MinAPIVersion") or "1.12")

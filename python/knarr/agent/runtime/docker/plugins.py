@@ -16,8 +16,11 @@ from typing import Any
 from knarr.kits.paths import write_atomic
 
 from .. import PortMapping, RuntimeCallError, SandboxSpec
+from ..disk import read_state
 
 LINK = "eth0"
+PLUGIN_SECONDS = 240.0
+"""As long as a CRI runtime gets to start a sandbox."""
 
 
 class Plugins:
@@ -33,11 +36,8 @@ class Plugins:
 
     async def add(self, sandbox_id: str, spec: SandboxSpec, namespace: str) -> None:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
-        found = sorted(self._conf_dir.glob("*.conflist"))
-        if not found:
-            raise RuntimeCallError("cni config uninitialized")
         record = {
-            "network": json.loads(found[0].read_bytes()),
+            "network": self._network(),
             "ports": [mapping(port) for port in spec.ports],
             "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
         }
@@ -52,16 +52,25 @@ class Plugins:
         path = self._results / f"{sandbox_id}.json"
         if not path.exists():
             return
-        await self._run("DEL", sandbox_id, json.loads(path.read_bytes()), LINK, namespace)
+        # A power cut may have emptied the record. The host ports ended with it, and the id is enough for the address.
+        record = read_state(path) or {"network": self._network(), "ports": [], "arguments": ""}
+        await self._run("DEL", sandbox_id, record, LINK, namespace)
         path.unlink(missing_ok=True)
 
     def addresses(self, sandbox_id: str) -> tuple[str, ...]:
         """The addresses of a sandbox; none for those in the host's network."""
-        try:
-            result = json.loads((self._results / f"{sandbox_id}.json").read_bytes()).get("result") or {}
-        except FileNotFoundError:
-            return ()
+        result = (read_state(self._results / f"{sandbox_id}.json") or {}).get("result") or {}
         return tuple(each["address"].partition("/")[0] for each in result.get("ips") or ())
+
+    def connected(self) -> set[str]:
+        """The ids of the sandboxes that were added and not yet removed."""
+        return {path.stem for path in self._results.glob("*.json")}
+
+    def _network(self) -> Any:
+        found = sorted(self._conf_dir.glob("*.conflist"))
+        if not found or (network := read_state(found[0])) is None:
+            raise RuntimeCallError("cni config uninitialized")
+        return network
 
     def _write(self, sandbox_id: str, record: Mapping[str, Any]) -> None:
         self._results.mkdir(parents=True, exist_ok=True)
@@ -99,7 +108,16 @@ async def _execute(program: str, given: bytes, environment: Mapping[str, str]) -
         process = await asyncio.create_subprocess_exec(program, stdin=pipe, stdout=pipe, stderr=pipe, env=environment)
     except OSError as error:
         raise RuntimeCallError(f"cannot run the CNI plugin {program}: {error.strerror}") from None
-    output, errors = await process.communicate(given)
+    try:
+        async with asyncio.timeout(PLUGIN_SECONDS):
+            output, errors = await process.communicate(given)
+    except TimeoutError:
+        message = f"CNI plugin {Path(program).name} did not finish within {PLUGIN_SECONDS:.0f} s"
+        raise RuntimeCallError(message, timed_out=True) from None
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
     if process.returncode == 0:
         return output
     try:

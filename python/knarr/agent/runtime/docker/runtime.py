@@ -38,17 +38,21 @@ from .. import (
     Sandbox,
     SandboxSpec,
 )
+from ..disk import read_state
 from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
 from .engine import CALL_SECONDS, STDOUT, Connection, Engine, name_path
 from .plugins import Plugins
 from .streams import REFUSED, Process, Session, Streams, forward_ports, run_command
+from .unified import apply_unified
 
 log = logging.getLogger(__name__)
 
 Mirrors = Callable[[str], Sequence[tuple[str, Mapping[str, str] | None]]]
 INFO_SECONDS = 30.0
-EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0)
+PULL_STALL_SECONDS = 900.0
+"""How long a pull may report no progress."""
+EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
 """The Engine records an exit code shortly after the output has ended."""
 
 
@@ -66,6 +70,7 @@ class DockerRuntime:
         self._mirrors, self._machine = mirrors, machine
         self._pulled = folder / "pulled.json"
         self._streams = Streams()
+        self._releasing = asyncio.Lock()
         self._driver: CgroupDriver | None = None
         self._references: dict[str, str] = {}
         self._cpu: dict[str, tuple[int, int]] = {}
@@ -80,6 +85,7 @@ class DockerRuntime:
     # Sandboxes
 
     async def run_sandbox(self, spec: SandboxSpec) -> str:
+        await self._release_vanished()
         parent = convert.parent_for(await self._cgroup_driver(), spec.cgroup_parent)
         document = convert.sandbox_document(spec, self._pause, parent, self._machine)
         sandbox_id = await self._create(convert.sandbox_name(spec), document)
@@ -95,13 +101,22 @@ class DockerRuntime:
             raise
         return sandbox_id
 
+    async def _release_vanished(self) -> None:
+        """Free the addresses and host ports of sandboxes that others removed, as `docker container prune` does."""
+        async with self._releasing:
+            # In this order: a sandbox is connected only after Docker has created it.
+            connected = self._plugins.connected()
+            for sandbox_id in connected - {each["Id"] for each in await self._list(SANDBOX)}:
+                try:
+                    await self._plugins.remove(sandbox_id, "")
+                except RuntimeCallError as error:
+                    log.warning("could not disconnect a removed sandbox: id=%s error=%s", sandbox_id, error)
+
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Its containers end first: they use its network."""
         found = await self._inspect(sandbox_id, missing=True)
-        if found is None:
-            return
         await asyncio.gather(*(self.stop_container(each["Id"], 0) for each in await self._members(sandbox_id)))
-        pid = found["State"]["Pid"]
+        pid = found["State"]["Pid"] if found is not None else 0
         await self._plugins.remove(sandbox_id, f"/proc/{pid}/ns/net" if pid else "")
         await self._forgiving("POST", f"/containers/{sandbox_id}/kill")
 
@@ -142,9 +157,14 @@ class DockerRuntime:
         found = await self._inspect(container_id)
         if path := convert.facts_of(found["Config"]["Labels"])["log"]:
             await asyncio.to_thread(_link, Path(path), found["LogPath"])
+        if unified := convert.facts_of(found["Config"]["Labels"]).get("unified"):
+            apply_unified(found["Id"], found["State"]["Pid"], unified)
 
     async def update_container(self, container_id: str, limits: Limits) -> None:
         await self._engine.call("POST", f"/containers/{container_id}/update", body=convert.limits(limits))
+        if limits.unified:
+            found = await self._inspect(container_id)
+            apply_unified(found["Id"], found["State"]["Pid"], limits.unified)
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None:
         limit = grace_seconds + CALL_SECONDS
@@ -363,7 +383,7 @@ class DockerRuntime:
 
     def _own_images(self) -> set[str]:
         """Images that this node has pulled."""
-        return set(json.loads(self._pulled.read_text())) if self._pulled.exists() else set()
+        return set(read_state(self._pulled) or ())
 
     async def _reference(self, image_id: str) -> str:
         """An image by its digest in a registry, or by its id if it has none."""
@@ -383,6 +403,7 @@ class DockerRuntime:
         if found is None:
             raise ImagePullError(f"Docker pulled {reference}, but does not have it")
         if before is None or before.id != found.id:
+            await self._engine.flush_images()
             self._pulled.parent.mkdir(parents=True, exist_ok=True)
             write_atomic(self._pulled, json.dumps(sorted({*self._own_images(), found.id})).encode())
         self._references.pop(found.id, None)
@@ -391,9 +412,7 @@ class DockerRuntime:
     async def _pull(self, reference: str, auth: Mapping[str, str] | None) -> None:
         login = base64.urlsafe_b64encode(json.dumps(dict(auth or {})).encode()).decode()
         query, headers = {"fromImage": reference}, {"X-Registry-Auth": login}
-        async for line in self._engine.lines("POST", "/images/create", query, None, headers):
-            if "error" in line:
-                raise ImagePullError(line["error"])
+        await self._engine.complete("/images/create", query, None, headers, PULL_STALL_SECONDS)
 
     async def _from_mirror(self, reference: str) -> bool:
         """Docker's own mirrors are only for docker.io. So the image is pulled by its name there, and then renamed."""
@@ -407,8 +426,7 @@ class DockerRuntime:
             except RuntimeCallError as error:
                 log.info("not pulled from a mirror: name=%s error=%s", there, error)
                 continue
-            repository, _, tag = full_name(reference).rpartition(":")
-            await self._engine.call("POST", f"/images/{name_path(there)}/tag", {"repo": repository, "tag": tag})
+            await self._engine.tag(there, full_name(reference))
             await self._engine.call("DELETE", f"/images/{name_path(there)}")
             return True
         return False
