@@ -31,6 +31,7 @@ __all__ = [
     "Runtime",
     "RuntimeCallError",
     "RuntimeInfo",
+    "SELinuxLabel",
     "Sandbox",
     "SandboxSpec",
     "Security",
@@ -64,7 +65,8 @@ class ContainerState(Enum):
 @dataclass(frozen=True)
 class RuntimeInfo:
     """name and version of the runtime; `network_ready` with the runtime's words when it is not. cgroup_driver: with
-    "systemd", a sandbox's cgroup_parent must be the path of a slice."""
+    "systemd", a sandbox's cgroup_parent must be the path of a slice. recursive_readonly: its default handler supports
+    such mounts. selinux: it labels containers."""
 
     name: str
     version: str
@@ -72,6 +74,8 @@ class RuntimeInfo:
     network_ready: bool = True
     message: str = ""
     cgroup_driver: CgroupDriver = "cgroupfs"
+    recursive_readonly: bool = False
+    selinux: bool = False
 
 
 @dataclass(frozen=True)
@@ -107,8 +111,19 @@ class Limits:
 
 
 @dataclass(frozen=True)
+class SELinuxLabel:
+    """The runtime chooses the parts that are empty."""
+
+    user: str = ""
+    role: str = ""
+    type: str = ""
+    level: str = ""
+
+
+@dataclass(frozen=True)
 class Security:
-    """user/group: numeric ids, None leaves the image's. seccomp: "RuntimeDefault", "Unconfined" or "Localhost:PATH"."""
+    """user/group: numeric ids, None leaves the image's. seccomp: "RuntimeDefault", "Unconfined" or "Localhost:PATH".
+    apparmor: the same with "Localhost:NAME", or "" to let the runtime decide."""
 
     user: int | None = None
     group: int | None = None
@@ -123,6 +138,8 @@ class Security:
     seccomp: str = "Unconfined"
     masked_paths: tuple[str, ...] = ()
     readonly_paths: tuple[str, ...] = ()
+    apparmor: str = ""
+    selinux: SELinuxLabel | None = None
 
 
 @dataclass(frozen=True)
@@ -133,6 +150,8 @@ class Mount:
     host_path: str
     readonly: bool = False
     propagation: str = "None"
+    recursive_readonly: bool = False
+    selinux_relabel: bool = False
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,7 @@ import asyncio
 import json
 import logging
 from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from knarr.containerd.api import events_pb2, task_events_pb2
@@ -75,7 +76,9 @@ class CriRuntime:
 
     async def info(self) -> RuntimeInfo:
         version = await self._call("Version", pb.VersionRequest(version="v1"), INFO_SECONDS)
-        status = await self._call("Status", pb.StatusRequest(), INFO_SECONDS)
+        status = await self._call("Status", pb.StatusRequest(verbose=True), INFO_SECONDS)
+        settings = json.loads(status.info.get("config") or "{}")
+        handlers = status.runtime_handlers
         conditions = {c.type: c for c in status.status.conditions}
         ready, network = conditions.get("RuntimeReady"), conditions.get("NetworkReady")
         return RuntimeInfo(
@@ -84,10 +87,12 @@ class CriRuntime:
             ready=ready is None or ready.status,
             network_ready=network is None or network.status,
             message=" ".join(c.message for c in (ready, network) if c is not None and not c.status),
-            cgroup_driver=await self._cgroup_driver(),
+            cgroup_driver=await self._cgroup_driver(settings),
+            recursive_readonly=any(h.name == "" and h.features.recursive_read_only_mounts for h in handlers),
+            selinux=bool(settings.get("enableSelinux", True)),  # only containerd has this switch
         )
 
-    async def _cgroup_driver(self) -> CgroupDriver:
+    async def _cgroup_driver(self, settings: Mapping[str, Any]) -> CgroupDriver:
         """containerd has RuntimeConfig only since 2.0. Before that, its verbose status shows its configuration."""
         if self._driver is None:
             try:
@@ -99,8 +104,7 @@ class CriRuntime:
             if config.HasField("linux"):
                 self._driver = "systemd" if config.linux.cgroup_driver == pb.SYSTEMD else "cgroupfs"
             else:
-                status = await self._call("Status", pb.StatusRequest(verbose=True), INFO_SECONDS)
-                self._driver = _configured_driver(json.loads(status.info.get("config") or "{}"))
+                self._driver = _configured_driver(settings)
         return self._driver
 
     # Sandboxes
@@ -362,7 +366,11 @@ def _namespaces(n: Namespaces) -> Any:
     )
 
 
-def _seccomp(profile: str) -> Any:
+def _selinux(security: Security) -> Any:
+    return pb.SELinuxOption(**asdict(security.selinux)) if security.selinux else None
+
+
+def _profile(profile: str) -> Any:
     kind, _, reference = profile.partition(":")
     return pb.SecurityProfile(profile_type=kind, localhost_ref=reference)
 
@@ -414,7 +422,8 @@ def sandbox_config(spec: SandboxSpec) -> Any:
                 supplemental_groups=security.supplemental_groups,
                 supplemental_groups_policy=_groups_policy(security),
                 privileged=security.privileged,
-                seccomp=_seccomp(security.seccomp),
+                seccomp=_profile(security.seccomp),
+                selinux_options=_selinux(security),
             ),
             sysctls=dict(spec.sysctls),
             resources=_resources(spec.limits),
@@ -438,6 +447,8 @@ def container_config(spec: ContainerSpec) -> Any:
                 host_path=m.host_path,
                 readonly=m.readonly,
                 propagation=_PROPAGATION[m.propagation],
+                recursive_read_only=m.recursive_readonly,
+                selinux_relabel=m.selinux_relabel,
             )
             for m in spec.mounts
         ],
@@ -465,7 +476,9 @@ def container_config(spec: ContainerSpec) -> Any:
                 no_new_privs=security.no_new_privs,
                 masked_paths=security.masked_paths,
                 readonly_paths=security.readonly_paths,
-                seccomp=_seccomp(security.seccomp),
+                seccomp=_profile(security.seccomp),
+                apparmor=_profile(security.apparmor) if security.apparmor else None,
+                selinux_options=_selinux(security),
             ),
         ),
     )

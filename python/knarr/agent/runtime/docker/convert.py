@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import datetime
 from typing import Any
 
@@ -22,6 +22,7 @@ from .. import (
     ContainerState,
     Image,
     Limits,
+    Mount,
     RuntimeCallError,
     Sandbox,
     SandboxSpec,
@@ -90,6 +91,7 @@ def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine:
             "Sysctls": dict(spec.sysctls),
             "OomScoreAdj": max(SANDBOX_OOM_SCORE, machine.oom_score_least),
             "CpuShares": 2,
+            "SecurityOpt": _selinux(spec.security),
             "LogConfig": {"Type": "none"},
         },
     }
@@ -102,6 +104,8 @@ def container_document(
     security, shared = spec.security, spec.namespaces
     if security.supplemental_groups_strict:
         raise RuntimeCallError("Docker does not support supplementalGroupsPolicy Strict")
+    if any(mount.recursive_readonly for mount in spec.mounts):
+        raise RuntimeCallError("recursiveReadOnly is not supported on Docker")
     facts = {
         "name": spec.name,
         "attempt": spec.attempt,
@@ -135,7 +139,7 @@ def container_document(
             "CapAdd": list(security.add_capabilities),
             "CapDrop": list(security.drop_capabilities),
             "GroupAdd": [str(group) for group in security.supplemental_groups],
-            "SecurityOpt": _security(security),
+            "SecurityOpt": [*_security(security), *_apparmor(security), *_selinux(security)],
             "MaskedPaths": list(security.masked_paths),
             "ReadonlyPaths": list(security.readonly_paths),
             "Mounts": [
@@ -147,7 +151,9 @@ def container_document(
                     "BindOptions": {"Propagation": PROPAGATION[mount.propagation]},
                 }
                 for mount in spec.mounts
+                if not mount.selinux_relabel
             ],
+            "Binds": [_relabeled(mount) for mount in spec.mounts if mount.selinux_relabel],
             "Devices": [
                 {"PathOnHost": each, "PathInContainer": each, "CgroupPermissions": "rwm"} for each in spec.devices
             ],
@@ -190,6 +196,24 @@ def _security(security: Security) -> list[str]:
         except OSError as error:
             raise RuntimeCallError(f"cannot read the seccomp profile {path}: {error.strerror}") from None
     return options
+
+
+def _apparmor(security: Security) -> list[str]:
+    kind, _, name = security.apparmor.partition(":")
+    return {"Unconfined": ["apparmor=unconfined"], "Localhost": [f"apparmor={name}"]}.get(kind, [])
+
+
+def _selinux(security: Security) -> list[str]:
+    parts = asdict(security.selinux) if security.selinux else {}
+    return [f"label={part}:{value}" for part, value in parts.items() if value]
+
+
+def _relabeled(mount: Mount) -> str:
+    """Only Docker's older notation for mounts can ask for an SELinux label. Raises RuntimeCallError."""
+    if ":" in mount.host_path + mount.container_path:
+        raise RuntimeCallError(f"Docker cannot relabel the mount {mount.container_path}: its paths contain a colon")
+    mode = "ro" if mount.readonly else "rw"
+    return f"{mount.host_path}:{mount.container_path}:{mode},Z,{PROPAGATION[mount.propagation]}"
 
 
 def facts_of(labels: Mapping[str, str]) -> Document:

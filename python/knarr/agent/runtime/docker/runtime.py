@@ -71,16 +71,21 @@ class DockerRuntime:
         self._pulled = folder / "pulled.json"
         self._streams = Streams()
         self._releasing = asyncio.Lock()
-        self._driver: CgroupDriver | None = None
+        self._info: Mapping[str, Any] = {}
         self._references: dict[str, str] = {}
         self._cpu: dict[str, tuple[int, int]] = {}
 
     async def info(self) -> RuntimeInfo:
         version = await self._engine.call("GET", "/version", timeout_seconds=INFO_SECONDS)
         network = self._plugins.configured()
-        why = "" if network else "cni config uninitialized"
-        driver = await self._cgroup_driver()
-        return RuntimeInfo("docker", version["Version"], network_ready=network, message=why, cgroup_driver=driver)
+        return RuntimeInfo(
+            "docker",
+            version["Version"],
+            network_ready=network,
+            message="" if network else "cni config uninitialized",
+            cgroup_driver=await self._cgroup_driver(),
+            selinux="name=selinux" in ((await self._settings()).get("SecurityOptions") or ()),
+        )
 
     # Sandboxes
 
@@ -212,11 +217,14 @@ class DockerRuntime:
             # in containerd's words, which the agent knows
             raise RuntimeCallError(f'name "{name}" is reserved for "{taken["Id"]}"') from None
 
+    async def _settings(self) -> Mapping[str, Any]:
+        """Asked once: the Engine starts several programs to respond."""
+        if not self._info:
+            self._info = await self._engine.call("GET", "/info")
+        return self._info
+
     async def _cgroup_driver(self) -> CgroupDriver:
-        if self._driver is None:
-            info = await self._engine.call("GET", "/info")
-            self._driver = "systemd" if info["CgroupDriver"] == "systemd" else "cgroupfs"
-        return self._driver
+        return "systemd" if (await self._settings())["CgroupDriver"] == "systemd" else "cgroupfs"
 
     async def _forgiving(
         self,

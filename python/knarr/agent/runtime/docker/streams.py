@@ -131,7 +131,8 @@ class Streams:
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+            async with asyncio.timeout(OPEN_SECONDS):
+                head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
             serve = self._waiting.pop(head[0].split()[1].strip("/").partition("?")[0], None)
             fields = [line.partition(":") for line in head[1:] if line]
             offered = [value.strip() for name, _, value in fields if name.lower() == "x-stream-protocol-version"]
