@@ -140,7 +140,7 @@ class Knarr(Side):
     def start(self, node: bool) -> None:
         if node:
             from knarr.agent import preflight
-            from knarr.cluster.config import default_node_ip
+            from knarr.cluster.address import default_node_ip
 
             problem = preflight(cri=None) if os.geteuid() == 0 else ("containers need root", "")
             if problem:
@@ -230,7 +230,7 @@ class Peer(Side):
 
     def start(self, node: bool) -> None:
         if node:
-            from knarr.cluster.config import default_node_ip
+            from knarr.cluster.address import default_node_ip
 
             self.address = default_node_ip()
         self.folder.mkdir(parents=True, exist_ok=True)

@@ -30,6 +30,7 @@ log = logging.getLogger("knarr.apiserver")
 # the Kubernetes API level that is served
 LEVEL = "1.34.2"
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+NODE_PORTS = (30000, 32767)
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 # the server's own user, like kube-apiserver's loopback client
 SELF = ("system:apiserver", ["system:masters", "system:authenticated"])
@@ -42,7 +43,7 @@ class Options:
     joining hosts are told. member: how the store takes part in a group of several members, in the form of
     `_core.Store.open`. etcd: the external store, in the form of `_core.Store.connect`; then store_dir is only for
     snapshots. shares: what a joining master is told to use the same external store. scheduler_config: the file with a
-    KubeSchedulerConfiguration."""
+    KubeSchedulerConfiguration. node_ports: the first and the last NodePort."""
 
     store_dir: str
     pki_dir: str
@@ -56,6 +57,7 @@ class Options:
     scheduler_config: str | None = None
     etcd: Mapping[str, Any] | None = None
     shares: Mapping[str, Any] = field(default_factory=dict)
+    node_ports: tuple[int, int] = NODE_PORTS
 
 
 class ApiServer:
@@ -77,6 +79,7 @@ class ApiServer:
         cold: Iterable[Route],
         service_cidr: str = "10.96.0.0/16",
         pod_ranges: tuple[str, int] | None = None,
+        node_ports: tuple[int, int] = NODE_PORTS,
     ) -> None:
         self.store = store
         self.issuer: str = authn.get("issuer", ISSUER)
@@ -85,7 +88,7 @@ class ApiServer:
         self.admission = tuple(admission)
         self.plurals: dict[tuple[str, str], str] = {}
         self.machinery = _core.Machinery(store, type_table())
-        self._cluster = {"serviceCidr": service_cidr, "podRanges": pod_ranges}
+        self._cluster = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
         self.add_kinds(*kinds)
         self.gateway = _core.Gateway(self.machinery, **authn)
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
@@ -127,7 +130,14 @@ class ApiServer:
             "issuer": ISSUER,
         }
         made = cls(
-            store, all_kinds(), authn, all_plugins(), routes.all_routes(), options.service_cidr, options.pod_ranges
+            store,
+            all_kinds(),
+            authn,
+            all_plugins(),
+            routes.all_routes(),
+            options.service_cidr,
+            options.pod_ranges,
+            options.node_ports,
         )
         made.store_dir = options.store_dir
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings

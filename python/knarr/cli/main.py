@@ -43,9 +43,13 @@ def main() -> None:
 
 def local_kubeconfig() -> Path:
     """That of the cluster in the default data directory."""
-    from knarr.cluster.config import default_data_dir
+    from knarr.cluster.config import resolved
+    from knarr.cluster.refusal import Refusal
 
-    return Path(default_data_dir()) / "admin.conf"
+    try:
+        return Path(resolved(None)) / "admin.conf"
+    except Refusal as refusal:
+        sys.exit(refusal.text())
 
 
 def open_standard_files() -> None:

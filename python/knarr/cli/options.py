@@ -2,97 +2,93 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import click
 
-from knarr.cluster.config import RUNTIMES, default_data_dir
+from knarr.cluster import config_file, notify, settings, startup
+from knarr.cluster.config import Config, checked_path, default_data_dir, settle
+from knarr.cluster.settings import Setting
 
 Function = Callable[..., Any]
+CONFIG_PATH = "knarr.config"  # the key of --config in click's context
 
 
 def data_dir(function: Function) -> Function:
-    """--data-dir DIR"""
-    return click.option(
-        "--data-dir", metavar="DIR", help=f"The directory of the cluster's files.  [default: {default_data_dir()}]"
+    """--data-dir DIR, and --config FILE, which may name that directory."""
+
+    def keep_path(context: click.Context, _option: click.Parameter, path: str | None) -> None:
+        context.meta[CONFIG_PATH] = None if path is None else checked_path("--config", path)
+
+    def directory(context: click.Context, _option: click.Parameter, given: str | None) -> str | None:
+        path = context.meta.get(CONFIG_PATH)
+        if given is not None or path is None:
+            return given
+        return config_file.data_dir(path) or default_data_dir()
+
+    function = click.option(
+        "--config",
+        metavar="FILE",
+        is_eager=True,
+        expose_value=False,
+        callback=keep_path,
+        help=f"A YAML file with settings, named like the flags.  [default: {config_file.DEFAULT_PATH}]",
     )(function)
+    text = f"{settings.DATA_DIR.help}  [default: {default_data_dir()}]"
+    return click.option("--data-dir", metavar="DIR", callback=directory, help=text)(function)
 
 
-def several(flag: str, metavar: str, text: str) -> Function:
-    """A flag that may be repeated, and whose value may contain several items separated by commas."""
+def option_of(setting: Setting) -> Function:
+    """The flag of a setting. If it is not used, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(part for each in given for part in each.split(",") if part)
+        items = tuple(item for each in given for item in settings.split_items(each))
+        # an empty name is an unset variable, which validation must see
+        return given if setting.key == "tls-san" and "" in given else items
 
-    return click.option(flag, metavar=metavar, multiple=True, callback=split, help=text)
+    flag = f"--{setting.key}"
+    if setting.type == "switch":
+        return click.option(f"{flag}/--no-{setting.key}", default=None, help=setting.help)
+    if setting.type == "list":
+        return click.option(flag, metavar=setting.metavar, multiple=True, callback=split, help=setting.help)
+    if setting.choices:
+        return click.option(flag, type=click.Choice(setting.choices), help=setting.help)
+    return click.option(flag, type=int if setting.type == "number" else str, metavar=setting.metavar, help=setting.help)
+
+
+def with_options(function: Function, declared: Sequence[Setting]) -> Function:
+    for setting in reversed(declared):
+        function = option_of(setting)(function)
+    return function
 
 
 def store_files(function: Function) -> Function:
     """How to use the etcd of --store."""
-    options = [
-        click.option("--store-ca", metavar="FILE", help="The CA of etcd's certificates."),
-        click.option("--store-cert", metavar="FILE", help="The client certificate for etcd."),
-        click.option("--store-key", metavar="FILE", help="The key of that certificate."),
-        click.option("--store-prefix", metavar="PREFIX", help="What all keys in etcd begin with.  [default: /knarr]"),
-    ]
-    for option in reversed(options):
-        function = option(function)
-    return function
+    return with_options(function, settings.STORE_ACCESS)
+
+
+def joining(function: Function) -> Function:
+    """Which cluster to join, and as what."""
+    return with_options(function, settings.JOIN)
 
 
 def cluster(function: Function) -> Function:
-    """The settings of a one-machine cluster. Those that are not given keep their saved values."""
-    options: list[Function] = [
-        click.option("--node-name", metavar="NAME", help="This node's name.  [default: the host's name]"),
-        click.option(
-            "--node-ip", metavar="ADDRESS", help="The address to serve on.  [default: that of the default route]"
-        ),
-        click.option("--port", type=int, help="The API server's port.  [default: 6443, or that of --server]"),
-        click.option("--cri", metavar="ENDPOINT", help="Use this CRI runtime instead of starting a containerd."),
-        click.option("--docker", metavar="ENDPOINT", help="Docker's socket.  [default: unix:///var/run/docker.sock]"),
-        click.option(
-            "--runtime",
-            type=click.Choice(RUNTIMES),
-            help="How to run pods: as containers, by Docker Engine, or simulated (hollow).  [default: cri]",
-        ),
-        click.option("--cluster-cidr", metavar="CIDR", help="The address range of pods.  [default: 10.244.0.0/16]"),
-        click.option(
-            "--node-cidr-mask-size",
-            type=int,
-            help="The prefix length of each node's part of that range.  [default: 24]",
-        ),
-        click.option("--service-cidr", metavar="CIDR", help="The address range of Services.  [default: 10.96.0.0/16]"),
-        click.option(
-            "--node-monitor-grace-period",
-            type=int,
-            metavar="SECONDS",
-            help="How long a node may be silent before it counts as lost.  [default: 50]",
-        ),
-        click.option(
-            "--scheduler-config",
-            metavar="FILE",
-            help="A KubeSchedulerConfiguration with the scheduler's profile.  [default: that of Kubernetes]",
-        ),
-        click.option("--kubeconfig", metavar="FILE", help="Also write the administrator's kubeconfig here."),
-        click.option(
-            "--tls-san",
-            metavar="NAME",
-            multiple=True,
-            help="An additional name for the serving certificate; may be repeated.",
-        ),
-        click.option(
-            "--control-plane-endpoint", metavar="HOST:PORT", help="A load balancer or DNS name in front of the masters."
-        ),
-        click.option(
-            "--store",
-            metavar="etcd://HOST:PORT",
-            help="Keep the data in this etcd; several members are separated by commas.  [default: an embedded store]",
-        ),
-        store_files,
-        several("--labels", "KEY=VALUE", "Initial labels of the Node."),
-        several("--taints", "KEY=VALUE:EFFECT", "Initial taints of the Node."),
-    ]
-    for option in reversed(options):
-        function = option(function)
-    return function
+    """The settings of a host."""
+    return with_options(function, settings.HOST)
+
+
+def warn(text: str) -> None:
+    click.echo(text, err=True)
+
+
+def requested(directory: str | None, flags: Mapping[str, Any]) -> startup.Requested:
+    """The flags of the running command, merged with its configuration file. Raises Refusal."""
+    return startup.requested(directory, click.get_current_context().meta.get(CONFIG_PATH), flags, warn)
+
+
+def start_config(directory: str | None, flags: Mapping[str, Any]) -> Config:
+    """The settings that the running command starts this host with. Raises Refusal."""
+    if notify.awaited():  # started by another knarr process, which has saved them
+        return settle(directory, flags)
+    return startup.configure(requested(directory, flags), warn)

@@ -18,13 +18,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import registration, stores
+from knarr.cluster import config_file, node_settings, registration, settings, stores
+from knarr.cluster.address import default_node_ip
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import flag_of
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-RUNTIMES = ("cri", "docker", "hollow")
 FORMAT = 1  # format of the data directory: incremented when an older version could not work with it
 NODE_PREFIX = 24
+PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
 GRACE_SECONDS_MIN = 12
 NODES_BITS_MAX = 16
 """A cluster can have at most 2^16 node ranges, as in Kubernetes."""
@@ -37,7 +39,12 @@ class Config:
     role: `master` serves the API and runs pods, `node` only runs pods. join: the server that a node joined through,
     ADDRESS:PORT. labels, taints: those that the Node is registered with, as KEY=VALUE and KEY[=VALUE]:EFFECT.
     control_plane_endpoint: HOST:PORT of a load balancer in front of the masters, or "". store: `etcd://HOST:PORT,...`,
-    or "" for the embedded one; see stores.py. store_cluster: the id of this cluster there.
+    or "" for the embedded one; see stores.py. store_cluster: the id of this cluster there. The fields with a
+    flag are described in settings.py.
+
+    The last fields record where the values came from. config_file: the file of the last start, or "". file_fields: the
+    fields that it set. overridden: its values that a flag has replaced, as FIELD=JSON. node_ip_detected:
+    whether nobody gave the address.
     """
 
     data_dir: str
@@ -65,6 +72,20 @@ class Config:
     store_cert: str | None = None
     store_key: str | None = None
     store_cluster: str = ""
+    cluster_domain: str = "cluster.local"
+    service_node_port_range: str = "30000-32767"
+    pod_routing: str = "auto"
+    control_plane_only: bool = False
+    max_pods: int = 110
+    pod_max_pids: int = -1
+    system_reserved: tuple[str, ...] = ()
+    eviction_hard: tuple[str, ...] = ()
+    resolv_conf: str | None = None
+    cni_bin_dir: str | None = None
+    config_file: str = dataclasses.field(default="", compare=False, repr=False)
+    file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
+    overridden: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
+    node_ip_detected: bool = dataclasses.field(default=False, compare=False, repr=False)
 
     @property
     def master(self) -> bool:
@@ -127,55 +148,49 @@ class Config:
             return self.node_cidr_mask_size
         return max(ipaddress.ip_network(self.cluster_cidr).prefixlen, NODE_PREFIX)
 
+    @property
+    def node_ports(self) -> tuple[int, int]:
+        """The first and the last NodePort."""
+        return parsed_port_range(self.service_node_port_range)
+
+    @property
+    def initial_taints(self) -> tuple[str, ...]:
+        """The taints that the Node is registered with."""
+        own = (registration.CONTROL_PLANE_TAINT,) if self.control_plane_only else ()
+        return tuple(dict.fromkeys((*self.taints, *own)))
+
+    @property
+    def primary(self) -> bool:
+        """Whether this is the cluster that commands use without --data-dir and --config."""
+        in_host_file = self.config_file == config_file.DEFAULT_PATH and "data_dir" in self.file_fields
+        return in_host_file or self.data_dir == default_data_dir()
+
     def shared(self) -> dict[str, Any]:
         """The settings that all hosts of a cluster share, by field."""
-        names = ("cluster_cidr", "node_cidr_mask_size", "service_cidr", "control_plane_endpoint")
-        return {name: getattr(self, name) for name in names}
+        return {name: getattr(self, name) for name in settings.SHARED}
+
+    def differing_flags(self, other: Config) -> list[str]:
+        """The flags whose values differ in `other`."""
+        names = (each.field for each in settings.HOST)
+        return [flag_of(name) for name in names if getattr(self, name) != getattr(other, name)]
 
     def save(self) -> None:
         """Save the settings in the data directory."""
         write_private(self.paths.config, json.dumps({"format": FORMAT, **dataclasses.asdict(self)}, indent=1).encode())
 
 
-def is_text(value: Any) -> bool:
-    return isinstance(value, str)
-
-
-def is_optional_text(value: Any) -> bool:
-    return value is None or isinstance(value, str)
-
-
-def is_texts(value: Any) -> bool:
-    return isinstance(value, list) and all(map(is_text, value))
-
-
-# the valid contents of config.json, by field of Config; the data directory itself is not in it
-SHAPES: dict[str, Callable[[Any], bool]] = {
-    "node_name": is_text,
-    "node_ip": is_text,
-    "port": lambda value: isinstance(value, int) and not isinstance(value, bool),
-    "runtime": is_text,
-    "cri": is_optional_text,
-    "docker": is_optional_text,
-    "cluster_cidr": is_text,
-    "node_cidr_mask_size": lambda value: value is None or (isinstance(value, int) and not isinstance(value, bool)),
-    "service_cidr": is_text,
-    "node_monitor_grace_period": lambda value: isinstance(value, int) and not isinstance(value, bool),
-    "kubeconfig": is_optional_text,
-    "tls_san": is_texts,
-    "role": lambda value: value in ("master", "node"),
-    "join": is_text,
-    "labels": is_texts,
-    "taints": is_texts,
-    "control_plane_endpoint": is_text,
-    "scheduler_config": is_optional_text,
-    "store": is_text,
-    "store_prefix": is_text,
-    "store_ca": is_optional_text,
-    "store_cert": is_optional_text,
-    "store_key": is_optional_text,
-    "store_cluster": is_text,
+DEFAULTS = {field.name: field.default for field in dataclasses.fields(Config)}
+# what config.json may contain for a field of Config, by its annotation
+JSON_TYPES: dict[str, Callable[[Any], bool]] = {
+    "str": lambda value: isinstance(value, str),
+    "str | None": lambda value: value is None or isinstance(value, str),
+    "int": lambda value: type(value) is int,
+    "int | None": lambda value: value is None or type(value) is int,
+    "bool": lambda value: isinstance(value, bool),
+    "tuple[str, ...]": lambda value: isinstance(value, list) and all(isinstance(item, str) for item in value),
 }
+SHAPES = {field.name: JSON_TYPES[str(field.type)] for field in dataclasses.fields(Config)}
+SHAPES["role"] = lambda value: value in ("master", "node")
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,16 +271,9 @@ def default_data_dir() -> str:
     return os.path.join(base, "knarr")
 
 
-def default_node_ip() -> str:
-    """The address from which this host sends, or loopback if it has no route out (in a separate network namespace)."""
-    for family, far in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):
-        try:
-            with socket.socket(family, socket.SOCK_DGRAM) as probe:  # connecting a datagram socket sends nothing
-                probe.connect((far, 9))
-                return str(probe.getsockname()[0])
-        except OSError:
-            continue
-    return "127.0.0.1"
+def is_given(value: Any) -> bool:
+    """Whether a flag with this value was used."""
+    return value is not None and value != ()
 
 
 def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
@@ -276,32 +284,46 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     directory = resolved(data_dir)
     values: dict[str, Any] = remembered(directory)
     stores.refuse_move(directory, values, given)
-    values.update({key: value for key, value in given.items() if value is not None and value != ()})
+    if "file_fields" in given:
+        forget_file_values(values, given["file_fields"])
+    if given.get("node_ip") is not None:
+        values["node_ip_detected"] = given["node_ip"] == "auto"
+    values.update(
+        {key: value for key, value in given.items() if is_given(value) and (key, value) != ("node_ip", "auto")}
+    )
     values["data_dir"] = directory
     if not given.get("cri") and given.get("runtime") in ("docker", "hollow"):
         values["cri"] = None
     if not given.get("docker") and given.get("runtime") in ("cri", "hollow"):
         values["docker"] = None
     values.setdefault("node_name", socket.gethostname().split(".")[0].lower())
-    values.setdefault("node_ip", default_node_ip())
-    if values.get("kubeconfig") is not None:
-        values["kubeconfig"] = checked_path("--kubeconfig", values["kubeconfig"])
-    if values.get("scheduler_config") is not None:
-        values["scheduler_config"] = checked_path("--scheduler-config", values["scheduler_config"])
-    for name in ("store_ca", "store_cert", "store_key"):
-        if values.get(name) is not None:
-            values[name] = checked_path(f"--{name.replace('_', '-')}", values[name])
+    if "node_ip" not in values:
+        values.update(node_ip=default_node_ip(), node_ip_detected=True)
+    for setting in settings.HOST:
+        if setting.type == "path" and values.get(setting.field) is not None:
+            values[setting.field] = checked_path(f"--{setting.key}", values[setting.field])
     if values.get("store"):
         values.setdefault("store_cluster", secrets.token_hex(8))
-    for name in ("tls_san", "labels", "taints"):
-        values[name] = tuple(values.get(name, ()))
-    known = {field.name for field in dataclasses.fields(Config)}
-    return checked(Config(**{key: value for key, value in values.items() if key in known}))
+    values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
+    return checked(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+
+
+def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
+    """Drop the saved values that the configuration file had or has now, so that a removed key gets its default."""
+    saved.pop("overridden", None)
+    kept = settings.kept_fields(joined=bool(saved.get("join")))
+    for name in (*saved.pop("file_fields", ()), *file_fields):
+        if name == "node_ip":
+            saved["node_ip_detected"] = True
+        elif name not in kept:
+            saved.pop(name, None)
 
 
 def resolved(data_dir: str | None) -> str:
-    """The data directory of --data-dir, or the default one. Raises Refusal."""
-    return checked_path("--data-dir", default_data_dir() if data_dir is None else data_dir)
+    """The data directory of --data-dir, else of the host's configuration file, else the default. Raises Refusal."""
+    if data_dir is None:
+        data_dir = config_file.data_dir(config_file.default_path()) or default_data_dir()
+    return checked_path("--data-dir", data_dir)
 
 
 def checked_path(flag: str, path: str) -> str:
@@ -382,8 +404,9 @@ def checked(config: Config) -> Config:
             f"--node-monitor-grace-period {config.node_monitor_grace_period} is too short for working nodes",
             f"use at least {GRACE_SECONDS_MIN}; nodes report every ten seconds",
         )
-    if config.runtime not in RUNTIMES:
-        raise Refusal(f"--runtime {config.runtime!r} is not known", f"use one of: {', '.join(RUNTIMES)}")
+    for setting in settings.HOST:
+        if setting.choices and (value := getattr(config, setting.field)) not in setting.choices:
+            raise Refusal(f"--{setting.key} {value!r} is not known", f"use one of: {', '.join(setting.choices)}")
     for runtime, endpoint in (("cri", config.cri), ("docker", config.docker)):
         if endpoint is None:
             continue
@@ -396,9 +419,33 @@ def checked(config: Config) -> Config:
         checked_san(name)
     if config.control_plane_endpoint:
         checked_endpoint(config.control_plane_endpoint)
+    check_node(config)
+    stores.check(config)
+    return dataclasses.replace(
+        checked_ranges(config, address),
+        cluster_domain=checked_domain(config.cluster_domain),
+        service_node_port_range="{}-{}".format(*config.node_ports),
+    )
+
+
+def check_node(config: Config) -> None:
+    """Raises Refusal for invalid settings of the Node and its pods."""
     registration.labels(config.labels)
     registration.taints(config.taints)
-    stores.check(config)
+    node_settings.reserved(config.system_reserved)
+    node_settings.thresholds(config.eviction_hard)
+    if not 0 <= config.max_pods < 1 << 31:
+        raise Refusal(f"--max-pods {config.max_pods} is not a number of pods", "use one such as 110")
+    if not -1 <= config.pod_max_pids <= PIDS_MAX:
+        raise Refusal(
+            f"--pod-max-pids {config.pod_max_pids} is out of range", f"use at most {PIDS_MAX}, or -1 for no limit"
+        )
+    if config.control_plane_only and not config.master:
+        raise Refusal("--control-plane-only is for masters", "leave it out")
+
+
+def checked_ranges(config: Config, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Config:
+    """The settings with the node's address and the address ranges in canonical form. Raises Refusal."""
     cluster = parsed_network("--cluster-cidr", config.cluster_cidr)
     service = parsed_network("--service-cidr", config.service_cidr)
     if service.num_addresses < 16:
@@ -438,6 +485,22 @@ def checked(config: Config) -> Config:
                 f"{flag} {network} contains this node's own address, {address}", f"use another range with {flag}"
             )
     return dataclasses.replace(config, node_ip=str(address), cluster_cidr=str(cluster), service_cidr=str(service))
+
+
+def checked_domain(text: str) -> str:
+    """The cluster domain in lower case, without a final dot. Raises Refusal."""
+    domain = text.lower().removesuffix(".")
+    too_long = len(f"kubernetes.default.svc.{domain}") > 253 or any(len(label) > 63 for label in domain.split("."))
+    if too_long or not DNS_1123_SUBDOMAIN.fullmatch(domain) or domain.rpartition(".")[2].isdigit():
+        raise Refusal(f"--cluster-domain {text!r} is not a DNS domain", "use one such as cluster.local")
+    return domain
+
+
+def parsed_port_range(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"([0-9]{1,5}) *- *([0-9]{1,5})", text)
+    if not found or not 1 <= int(found[1]) <= int(found[2]) <= 65535:
+        raise Refusal(f"--service-node-port-range {text!r} is not a port range", "use FIRST-LAST, such as 30000-32767")
+    return int(found[1]), int(found[2])
 
 
 def checked_san(name: str) -> None:

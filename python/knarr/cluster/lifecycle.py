@@ -7,7 +7,6 @@ through a pipe, in the same way as a role reports to the supervisor (notify.py).
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import os
 import shutil
@@ -20,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.cluster import notify, stores
-from knarr.cluster.config import Config, Paths, remembered
+from knarr.cluster.config import Config, Paths, load, remembered
 from knarr.cluster.process import Process
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.supervisor import (
@@ -156,9 +155,7 @@ def refuse_not_forwarding() -> None:
 
 def refuse_other_settings(config: Config) -> None:
     """A running cluster keeps its settings. Raises Refusal if others are given."""
-    running = remembered(config.data_dir)
-    asked = json.loads(json.dumps(dataclasses.asdict(config)))
-    other = [f"--{name.replace('_', '-')}" for name, value in asked.items() if running.get(name, value) != value]
+    other = config.differing_flags(load(config.data_dir)) if remembered(config.data_dir) else []
     if other:
         raise Refusal(
             f"the cluster in {config.data_dir} runs with another {', '.join(other)}",

@@ -36,7 +36,8 @@ def leaves(config: Config) -> list[Leaf]:
         "kubernetes",
         "kubernetes.default",
         "kubernetes.default.svc",
-        "kubernetes.default.svc.cluster.local",
+        "kubernetes.default.svc.cluster.local",  # the issuer of tokens, whatever the domain
+        f"kubernetes.default.svc.{config.cluster_domain}",
         config.node_name,
         config.node_ip,
         "127.0.0.1",

@@ -23,6 +23,8 @@ OWN_LABELS = frozenset(
         "failure-domain.beta.kubernetes.io/zone",
     }
 )
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+CONTROL_PLANE_TAINT = f"{CONTROL_PLANE}:NoSchedule"
 OWN_DOMAINS = ("kubelet.kubernetes.io", "node.kubernetes.io")
 
 

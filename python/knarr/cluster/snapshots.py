@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster.config import Config, remembered, resolved, settle, write_private
+from knarr.cluster.config import Config, is_given, remembered, resolved, settle, write_private
 from knarr.cluster.group import answered, group
 from knarr.cluster.health import call
 from knarr.cluster.prepare import make_data_dir
@@ -107,7 +107,7 @@ def restore(data_dir: str | None, file: Path, given: Mapping[str, Any], say: Cal
     if given.get("store"):
         raise Refusal("a snapshot is restored into a data directory", "leave out --store, then use `knarr store copy`")
     about = status(file)
-    config = settle(directory, {**about["settings"], **{key: value for key, value in given.items() if value}})
+    config = settle(directory, {**about["settings"], **{key: value for key, value in given.items() if is_given(value)}})
     make_data_dir(config.paths)
     scratch = config.paths.run / "restored"
     scratch.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -9,7 +9,6 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle, tokens
-from knarr.cluster.config import settle
 
 SECONDS = 24 * 3600
 
@@ -17,13 +16,14 @@ SECONDS = 24 * 3600
 @click.command()
 @options.data_dir
 @options.cluster
+@click.option("--detach", is_flag=True, expose_value=False, help="Run in the background, as `init` always does.")
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     """Start a cluster on this host, and print the commands that join other hosts.
 
     Works like `knarr up --detach`. If you run it again, it prints new tokens.
     """
-    config = settle(data_dir, given)
+    config = options.start_config(data_dir, given)
     lifecycle.up_detached(config, lifecycle.say_on_stderr)
     node, master = (tokens.create(config, each, SECONDS) for each in (False, True))
     if output == "json":

@@ -8,16 +8,15 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
+from knarr.cluster.settings import flag_of
 
 
 @click.command()
 @options.data_dir
-@click.option("--server", metavar="URL", required=True, help="The URL of a master: https://ADDRESS:PORT.")
-@click.option("--token", required=True, help="A token from `knarr token create`.")
-@click.option("--ca-hash", metavar="sha256:HEX", required=True, help="The hash of the cluster's CA key.")
-@click.option("--master", is_flag=True, help="Join as a master. Needs a token for masters.")
+@options.joining
 @options.cluster
-def command(data_dir: str | None, server: str, token: str, ca_hash: str, master: bool, **given: Any) -> None:
+@click.option("--detach", is_flag=True, expose_value=False, help="Run in the background, as `join` always does.")
+def command(data_dir: str | None, **given: Any) -> None:
     """Add this host to a cluster, as a node or a master.
 
     `knarr token create --print-join-command` on a master prints the whole command. Returns once the node is Ready, and
@@ -25,4 +24,11 @@ def command(data_dir: str | None, server: str, token: str, ca_hash: str, master:
     """
     from knarr.cluster.join import join
 
-    join(data_dir, server, token, ca_hash, master, given, lifecycle.say_on_stderr)
+    request = options.requested(data_dir, given)
+    values = request.values
+    for name in ("server", "token", "ca_hash"):
+        if name not in values:
+            raise click.UsageError(f"Missing option '{flag_of(name)}'.")
+    server, token, ca_hash = values["server"], values["token"], values["ca_hash"]
+    with request.locating_errors():
+        join(request.data_dir, server, token, ca_hash, values.get("master", False), values, lifecycle.say_on_stderr)

@@ -8,7 +8,6 @@ import click
 
 from knarr.cli import options
 from knarr.cli.role import as_role
-from knarr.cluster.config import settle
 
 
 @click.command()
@@ -19,7 +18,7 @@ def command(data_dir: str | None, **given: Any) -> None:
 
     Its store and its scheduler are in the same process.
     """
-    config = settle(data_dir, given)
+    config = options.start_config(data_dir, given)
 
     def start() -> None:
         from knarr.cluster.roles import server

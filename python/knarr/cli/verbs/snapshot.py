@@ -35,7 +35,9 @@ def save(data_dir: str | None, file: Path) -> None:
 @options.cluster
 def restore(data_dir: str | None, file: Path, **given: Any) -> None:
     """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts."""
-    snapshots.restore(data_dir, file, given, lifecycle.say_on_stderr)
+    request = options.requested(data_dir, given)
+    with request.locating_errors():
+        snapshots.restore(request.data_dir, file, request.values, lifecycle.say_on_stderr)
 
 
 @command.command()

@@ -18,14 +18,20 @@ from knarr.cluster.config import settle
 @click.option(
     "--take-over",
     is_flag=True,
-    help="Replace a supervisor that runs in the background, without restarting anything else.",
+    help="Replace a supervisor that runs in the background. Pods keep running.",
 )
 def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -> None:
     """Start a cluster on this machine: API server, scheduler, controllers and a node.
 
     To start an existing cluster again, you need no flags.
     """
-    config = settle(data_dir, given)
+    config = options.start_config(data_dir, given)
+    if take_over and lifecycle.supervisor_of(config) is not None:
+        # The file may differ from the running settings. That must not make the unit fail.
+        running = settle(data_dir, given)
+        if pending := running.differing_flags(config):
+            options.warn(f"warning: {', '.join(pending)} will change at the next restart")
+        config = running
     if detach:
         lifecycle.up_detached(config, lifecycle.say_on_stderr)
         return

@@ -47,6 +47,7 @@ def run(config: Config) -> None:
         address=config.node_ip,
         port=config.port,
         service_cidr=config.service_cidr,
+        node_ports=config.node_ports,
         settings=config.shared(),
         pod_ranges=(config.cluster_cidr, config.node_prefix),
         scheduler_config=config.scheduler_config,

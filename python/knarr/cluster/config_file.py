@@ -1,0 +1,178 @@
+"""Reads the configuration file: a YAML mapping whose keys are the names of flags.
+
+It works on PyYAML's syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
+value, as on the command line, so `node-name: 007` and `gpu: no` stay as written. PyYAML is loaded only if there is a
+file.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from knarr.cluster import settings
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import Setting
+
+if TYPE_CHECKING:
+    import yaml
+
+DEFAULT_PATH = "/etc/knarr/config.yaml"
+BYTES_MAX = 1 << 20
+KEYS = {each.key: each for each in (settings.DATA_DIR, *settings.JOIN, *settings.HOST)}
+COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
+# what k3s and kubelet call some settings, where the most similar key would be a wrong suggestion
+OTHER_NAMES = {
+    "node-label": "labels",
+    "node-labels": "labels",
+    "node-taint": "taints",
+    "disable-agent": "control-plane-only",
+    "https-listen-port": "port",
+    "container-runtime-endpoint": "cri",
+    "datastore-endpoint": "store",
+    "flannel-backend": "pod-routing",
+}
+BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+YAML_TAG = "tag:yaml.org,2002:"
+SYNTAX_HINT = "write one `key: value` on each line, indent with spaces, and quote values with special characters"
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFile:
+    """The values of a file and their line numbers, both by field."""
+
+    path: str
+    values: dict[str, Any] = field(default_factory=dict)
+    lines: dict[str, int] = field(default_factory=dict)
+
+
+def default_path() -> str | None:
+    """The host's file, if it exists. It describes root's cluster; other users have their own."""
+    return DEFAULT_PATH if os.geteuid() == 0 and os.path.lexists(DEFAULT_PATH) else None
+
+
+def read(path: str, only: Setting | None = None) -> ConfigFile:
+    """Read a file. only: skip all other settings, valid or not. Raises Refusal."""
+    found = ConfigFile(path)
+    for key_node, node in entries(path):
+        line = key_node.start_mark.line + 1
+        try:
+            key = scalar("a key", key_node)
+            if only is not None and nearest(key) != only.key:
+                continue
+            setting = setting_of(key)
+            if setting.field in found.lines:
+                raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
+            found.values[setting.field] = value_of(setting, node, os.path.dirname(path))
+            found.lines[setting.field] = line
+        except Refusal as error:
+            raise Refusal(f"{path}, line {line}: {error.message}", error.hint) from None
+    return found
+
+
+def data_dir(path: str | None) -> str | None:
+    """The data directory that a file names. A mistake in another key must not break `knarr down`. Raises Refusal."""
+    return None if path is None else read(path, only=settings.DATA_DIR).values.get("data_dir")
+
+
+def entries(path: str) -> list[tuple[yaml.Node, yaml.Node]]:
+    import yaml
+
+    if path.startswith(("/dev/stdin", "/dev/fd/", "/proc/self/")) or Path(path).is_fifo():
+        raise Refusal(f"{path} could not be read again at the next start", "name a regular file with --config")
+    try:
+        with open(path, "rb") as file:
+            content = file.read(BYTES_MAX + 1)
+    except OSError as cause:
+        raise Refusal(f"{path} cannot be read: {cause.strerror}", "name a readable file with --config") from None
+    if len(content) > BYTES_MAX:
+        raise Refusal(f"{path} is larger than {BYTES_MAX >> 20} MiB", "name a configuration file with --config")
+    try:
+        documents = [each for each in yaml.compose_all(content, yaml.SafeLoader) if not is_null(each)]
+    except yaml.MarkedYAMLError as cause:
+        # The scanner notices a missing colon or quote only further down; its context is where the mistake is.
+        mark = (isinstance(cause, yaml.scanner.ScannerError) and cause.context_mark) or cause.problem_mark
+        raise Refusal(f"{path}, line {mark.line + 1 if mark else 1}: {cause.problem}", SYNTAX_HINT) from None
+    except yaml.reader.ReaderError as cause:
+        line = content.count(b"\n", 0, cause.position) + 1
+        raise Refusal(f"{path}, line {line}: this is not UTF-8 text", "save the file as UTF-8") from None
+    except RecursionError:
+        raise Refusal(f"{path} is nested too deeply", SYNTAX_HINT) from None
+    if not documents:
+        return []
+    where = f"{path}, line {documents[-1].start_mark.line + 1}"
+    if len(documents) > 1:
+        raise Refusal(f"{where}: another YAML document begins", "remove the `---` before it")
+    if not isinstance(documents[0], yaml.MappingNode):
+        raise Refusal(f"{where}: expected `key: value`", SYNTAX_HINT)
+    return list(documents[0].value)
+
+
+def setting_of(key: str) -> Setting:
+    if key in KEYS:
+        return KEYS[key]
+    if key in COMMAND_LINE_ONLY:
+        raise Refusal(f"{key} cannot be set in a file", f"use --{key} on the command line")
+    raise Refusal(
+        f"unknown key {key!r}", f"the nearest valid key is {nearest(key, cutoff=0)}; `knarr join --help` lists them all"
+    )
+
+
+def nearest(key: str, cutoff: float = 0.7) -> str | None:
+    """The most similar valid key, if its similarity (0 to 1) reaches the cutoff."""
+    if key in KEYS:
+        return key
+    import difflib
+
+    return OTHER_NAMES.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
+
+
+def value_of(setting: Setting, node: yaml.Node, directory: str) -> Any:
+    """The value that the flag would have. directory: what relative paths start from."""
+    if setting.type == "list":
+        return tuple(items_of(setting, node))
+    text = scalar(setting.key, node)
+    if is_null(node) or not text:
+        raise Refusal(f"{setting.key} has no value", "give it one, or remove the line")
+    if setting.type == "number":
+        if not re.fullmatch(r"[-+]?[0-9]{1,18}", text):
+            raise Refusal(f"{setting.key} must be a whole number, not {text!r}", "use digits only")
+        return int(text)
+    if setting.type == "switch":
+        if text.lower() not in BOOLEANS:
+            raise Refusal(f"{setting.key} must be true or false, not {text!r}", "use one of the two")
+        return BOOLEANS[text.lower()]
+    return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if setting.type == "path" else text
+
+
+def items_of(setting: Setting, node: yaml.Node) -> list[str]:
+    import yaml
+
+    what = f"an item of {setting.key}"
+    if not isinstance(node, yaml.MappingNode):
+        nodes = node.value if isinstance(node, yaml.SequenceNode) else [node]
+        return [item for each in nodes if not is_null(each) for item in settings.split_items(scalar(what, each))]
+    if not setting.separator:
+        raise Refusal(f"{setting.key} must be a list, not a mapping", f"write each item as `- {setting.metavar}`")
+    items = {}
+    for name_node, value in node.value:
+        name = scalar(what, name_node)
+        if name in items:
+            raise Refusal(f"{setting.key} names {name} twice", "remove one of them")
+        items[name] = f"{name}{setting.separator}{'' if is_null(value) else scalar(what, value)}"
+    return list(items.values())
+
+
+def scalar(what: str, node: yaml.Node) -> str:
+    if not isinstance(node.value, str):
+        raise Refusal(f"{what} must be a single value, not a list or mapping", SYNTAX_HINT)
+    if not node.tag.startswith(YAML_TAG):
+        raise Refusal(f"{what} has the unsupported tag {node.tag}", "write the value itself")
+    return node.value.strip()
+
+
+def is_null(node: yaml.Node) -> bool:
+    return bool(node.tag == f"{YAML_TAG}null")

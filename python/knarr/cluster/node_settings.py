@@ -1,0 +1,66 @@
+"""Parses `--system-reserved` and `--eviction-hard`, which have the syntax of kubelet's flags."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from knarr.cluster.refusal import Refusal
+
+RESOURCES = ("cpu", "memory", "ephemeral-storage", "pid")
+SIGNALS = (
+    "memory.available",
+    "nodefs.available",
+    "nodefs.inodesFree",
+    "imagefs.available",
+    "imagefs.inodesFree",
+    "pid.available",
+)
+
+
+def reserved(items: Iterable[str]) -> dict[str, str]:
+    """RESOURCE=QUANTITY as quantities by resource. Raises Refusal."""
+    found = pairs("--system-reserved", items, "=", RESOURCES)
+    for name, amount in found.items():
+        if not is_amount(amount, fractional=name == "cpu"):
+            raise Refusal(
+                f"--system-reserved {name}: {amount!r} is not a valid amount",
+                "use one such as cpu=500m or memory=512Mi",
+            )
+    return found
+
+
+def thresholds(items: Iterable[str]) -> dict[str, str]:
+    """SIGNAL<AMOUNT as quantities or percentages by signal. Raises Refusal."""
+    found = pairs("--eviction-hard", items, "<", SIGNALS)
+    for name, amount in found.items():
+        if not is_amount(amount) and not re.fullmatch(r"[0-9]{1,2}(\.[0-9]+)?%", amount):
+            raise Refusal(
+                f"--eviction-hard {name}: {amount!r} is not a valid amount",
+                "use a quantity such as 500Mi, or a percentage below 100%; 0% turns the signal off",
+            )
+    return found
+
+
+def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str]) -> dict[str, str]:
+    found = {}
+    for item in items:
+        name, separated, value = (part.strip() for part in item.partition(separator))
+        if not separated or name not in names:
+            raise Refusal(f"{flag} {item!r} is invalid", f"use NAME{separator}AMOUNT, NAME one of {', '.join(names)}")
+        if name in found:
+            raise Refusal(f"{flag} names {name} twice", "remove one of them")
+        found[name] = value
+    return found
+
+
+def is_amount(text: str, fractional: bool = False) -> bool:
+    """Whether this is a quantity that fits 64 bits. Only CPUs have thousandths: `memory=500m` is a typing error."""
+    from knarr.kits.quantity import quantity  # loads `decimal`, which a supervisor rarely needs
+
+    if re.search(r"[eE][-+]?\d{3}", text) or (text.endswith(("m", "u", "n")) and not fractional):
+        return False
+    try:
+        return 0 <= quantity(text) < 1 << 63
+    except ValueError:
+        return False

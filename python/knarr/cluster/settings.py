@@ -1,0 +1,133 @@
+"""The settings that users give. Each one is a flag, a key of the configuration file, and a field of `Config`."""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+RUNTIMES = ("cri", "docker", "hollow")
+POD_ROUTINGS = ("auto", "vxlan")
+
+
+class Setting(NamedTuple):
+    """key: the flag without its dashes. separator: what joins name and value in the items of a list; the file may then
+    have a mapping instead."""
+
+    key: str
+    type: Literal["text", "path", "number", "switch", "list"]
+    metavar: str | None
+    help: str
+    choices: tuple[str, ...] = ()
+    separator: str = ""
+
+    @property
+    def field(self) -> str:
+        return self.key.replace("-", "_")
+
+
+def flag_of(field: str) -> str:
+    return f"--{field.replace('_', '-')}"
+
+
+DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")
+
+JOIN = (
+    Setting("server", "text", "URL", "The URL of a master: https://ADDRESS:PORT."),
+    Setting("token", "text", "TOKEN", "A token from `knarr token create`."),
+    Setting("ca-hash", "text", "sha256:HEX", "The hash of the cluster's CA key."),
+    Setting("master", "switch", None, "Join as a master. Needs a token for masters."),
+)
+
+STORE_ACCESS = (
+    Setting("store-ca", "path", "FILE", "The CA of etcd's certificates."),
+    Setting("store-cert", "path", "FILE", "The client certificate for etcd."),
+    Setting("store-key", "path", "FILE", "The key of that certificate."),
+    Setting("store-prefix", "text", "PREFIX", "What all keys in etcd begin with.  [default: /knarr]"),
+)
+
+HOST = (
+    Setting("node-name", "text", "NAME", "This node's name.  [default: the host's name]"),
+    Setting("node-ip", "text", "ADDRESS", "The address to serve on.  [default: auto, that of the default route]"),
+    Setting("port", "number", "PORT", "The API server's port.  [default: 6443, or that of --server]"),
+    Setting("cri", "text", "ENDPOINT", "Use this CRI runtime instead of starting a containerd."),
+    Setting("docker", "text", "ENDPOINT", "Docker's socket.  [default: unix:///var/run/docker.sock]"),
+    Setting(
+        "runtime",
+        "text",
+        None,
+        "How to run pods: as containers, by Docker Engine, or simulated (hollow).  [default: cri]",
+        choices=RUNTIMES,
+    ),
+    Setting("cluster-cidr", "text", "CIDR", "The address range of pods.  [default: 10.244.0.0/16]"),
+    Setting("node-cidr-mask-size", "number", "BITS", "The prefix length of each node's part of it.  [default: 24]"),
+    Setting("service-cidr", "text", "CIDR", "The address range of Services.  [default: 10.96.0.0/16]"),
+    Setting("service-node-port-range", "text", "FIRST-LAST", "The range of NodePorts.  [default: 30000-32767]"),
+    Setting("cluster-domain", "text", "DOMAIN", "The DNS domain of Services.  [default: cluster.local]"),
+    Setting(
+        "pod-routing",
+        "text",
+        None,
+        "Tunnel pod traffic only between subnets (auto), or between all nodes (vxlan).  [default: auto]",
+        choices=POD_ROUTINGS,
+    ),
+    Setting(
+        "node-monitor-grace-period",
+        "number",
+        "SECONDS",
+        "How long a node may be silent before it counts as lost.  [default: 50]",
+    ),
+    Setting("scheduler-config", "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]"),
+    Setting("kubeconfig", "path", "FILE", "Also write the administrator's kubeconfig here."),
+    Setting("tls-san", "list", "NAME", "An additional name for the serving certificate; may be repeated."),
+    Setting("control-plane-endpoint", "text", "HOST:PORT", "A load balancer or DNS name in front of the masters."),
+    Setting("control-plane-only", "switch", None, "Taint this master, so that no pods are scheduled to it."),
+    Setting(
+        "store",
+        "text",
+        "etcd://HOST:PORT",
+        "Keep the data in this etcd; several members are separated by commas.  [default: an embedded store]",
+    ),
+    *STORE_ACCESS,
+    Setting("labels", "list", "KEY=VALUE", "Initial labels of the Node.", separator="="),
+    Setting("taints", "list", "KEY=VALUE:EFFECT", "Initial taints of the Node."),
+    Setting("max-pods", "number", "COUNT", "The most pods on this node.  [default: 110]"),
+    Setting("pod-max-pids", "number", "COUNT", "The most processes in one pod.  [default: -1, no limit]"),
+    Setting(
+        "system-reserved",
+        "list",
+        "RESOURCE=QUANTITY",
+        "Resources that pods cannot request, such as cpu=500m,memory=1Gi.",
+        separator="=",
+    ),
+    Setting(
+        "eviction-hard",
+        "list",
+        "SIGNAL<AMOUNT",
+        "When the node evicts pods, such as 'memory.available<500Mi,nodefs.available<5%'.",
+        separator="<",
+    ),
+    Setting("resolv-conf", "path", "FILE", "The resolver configuration for pods.  [default: the host's]"),
+    Setting("cni-bin-dir", "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]"),
+)
+
+SHARED = (
+    "cluster_cidr",
+    "node_cidr_mask_size",
+    "service_cidr",
+    "control_plane_endpoint",
+    "cluster_domain",
+    "service_node_port_range",
+    "pod_routing",
+)
+"""The fields that are equal on all hosts of a cluster."""
+
+
+def kept_fields(joined: bool) -> tuple[str, ...]:
+    """The fields that keep their value when their key leaves the file, because stored data, running pods or other hosts
+    depend on it. joined: whether the host got the shared settings from a cluster."""
+    host = ("node_name", "port", "runtime", "cri", "docker", "store", *(each.field for each in STORE_ACCESS))
+    return (*host, *(SHARED if joined else ("cluster_cidr", "node_cidr_mask_size", "service_cidr")))
+
+
+def split_items(text: str) -> list[str]:
+    """The items of a list that is written with commas."""
+    return [item.strip() for item in text.split(",") if item.strip()]

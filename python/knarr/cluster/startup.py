@@ -1,0 +1,121 @@
+"""Decides the settings that a host starts with: flags, else the configuration file, else the saved values.
+
+Only a start reads the file and detects the address. The result is saved, and the roles and all other commands use the
+saved settings. So a role that restarts never sees a half-edited file.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import ipaddress
+import json
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from knarr.cluster import address, config_file, masters, settings
+from knarr.cluster.config import DEFAULTS, Config, checked, is_given, load, remembered, resolved, settle
+from knarr.cluster.config_file import ConfigFile
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import flag_of
+
+Say = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Requested:
+    """What the user asks for. values: by field, for `settle`. origins: file and line, by flag."""
+
+    data_dir: str
+    values: dict[str, Any]
+    origins: dict[str, str]
+
+    @contextmanager
+    def locating_errors(self) -> Iterator[None]:
+        """Add file and line to a Refusal that names a flag whose value came from the file."""
+        try:
+            yield
+        except Refusal as error:
+            flag = next((each for each in re.findall(r"--[a-z-]+", error.message) if each in self.origins), None)
+            if flag is None:
+                raise
+            raise Refusal(f"{self.origins[flag]}: {error.message.replace(flag, flag[2:], 1)}", error.hint) from None
+
+
+def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> Requested:
+    """Merge the flags with the configuration file. path: that of --config. Raises Refusal."""
+    directory = resolved(data_dir)
+    given = {name: value for name, value in flags.items() if is_given(value)}
+    saved = remembered(directory)
+    last_path = saved.get("config_file")
+    if path is None and last_path and last_path != config_file.DEFAULT_PATH:
+        if not os.path.exists(last_path):  # /tmp after a reboot, for example
+            say(f"warning: {last_path} is gone; using the settings that it had at the last start")
+            return Requested(directory, given, {})
+        path = last_path
+    file = host_file(directory) if path is None else config_file.read(path)
+    used, origins, overridden = {}, {}, []
+    for name, value in file.values.items():
+        where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"
+        # A flag keeps overriding the file until that value is edited, so that a reboot changes nothing.
+        if name not in given and entry in saved.get("overridden", ()):
+            say(f"warning: an earlier {flag_of(name)} still overrides {where}")
+            overridden.append(entry)
+        elif given.get(name, value) == value:
+            used[name], origins[flag_of(name)] = value, where
+        elif name in DEFAULTS:
+            overridden.append(entry)
+    source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
+    return Requested(directory, {**used, **given, **source}, origins)
+
+
+def host_file(directory: str) -> ConfigFile:
+    """The default file; an empty one if there is none, or if it describes the cluster of another data directory."""
+    path = config_file.default_path()
+    if path is None or os.path.realpath(config_file.data_dir(path) or directory) != os.path.realpath(directory):
+        return ConfigFile("")
+    return config_file.read(path)
+
+
+def configure(request: Requested, say: Say) -> Config:
+    """The settings to start with. Raises Refusal."""
+    with request.locating_errors():
+        config = settle(request.data_dir, request.values)
+        if not remembered(request.data_dir):
+            if "server" in request.values:
+                raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
+            return config
+    before = load(request.data_dir)
+    for name in settings.kept_fields(joined=bool(before.join)):
+        if name in before.file_fields and name not in (*config.file_fields, *request.values):
+            say(f"warning: {flag_of(name)[2:]} is no longer in the file, but stays {getattr(config, name)}")
+    for name in settings.SHARED:
+        if getattr(config, name) != getattr(before, name):
+            say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")
+    return with_current_address(config, say)
+
+
+def with_current_address(config: Config, say: Say) -> Config:
+    """Detect the address again if it was not given and the host has lost it. Raises Refusal."""
+    if not config.node_ip_detected or address.is_local(config.node_ip):
+        return config
+    lost = f"{config.node_ip} is not an address of this host any more"
+    known = masters.known(config)
+    if config.master and len(known) > 1 and not config.store:
+        raise Refusal(
+            f"{lost}, and the other masters know it by that address",
+            "restore the address, or replace this master; if it is the only one, name the new address with --node-ip",
+        )
+    try:
+        master_host = known[0].rpartition(":")[0].strip("[]")
+        current = address.default_node_ip() if config.master else address.source_address(master_host)
+    except OSError:
+        current = None
+    # The network may not be up yet. systemd retries a failed start, but a start on loopback would last.
+    if current is None or ipaddress.ip_address(current).is_loopback or (":" in current) != (":" in config.node_ip):
+        raise Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
+    say(f"warning: {lost}; using {current}")
+    return checked(dataclasses.replace(config, node_ip=current))
