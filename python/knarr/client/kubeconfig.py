@@ -18,12 +18,22 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from knarr.client.impersonation import Headers, impersonating
+
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 Object = dict[str, Any]
 
 
 class ConfigError(ValueError):
     """A kubeconfig that cannot be used. The message names the file and the reason."""
+
+
+class NoContextError(ConfigError):
+    """No context is selected, so nothing says where the server is."""
+
+
+class NoKubeconfigError(NoContextError):
+    """No kubeconfig was named, and the default one does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +64,8 @@ class Connection:
 
     def with_headers(self, **headers: str) -> Connection:
         """The same connection with additional headers; `_` in a name becomes `-`."""
-        return replace(self, headers=tuple((name.replace("_", "-"), text) for name, text in headers.items()))
+        added = {name.replace("_", "-"): text for name, text in headers.items()}
+        return replace(self, headers=(*(each for each in self.headers if each[0] not in added), *added.items()))
 
     def with_token(self, token: str) -> Connection:
         """The same servers with another token and without the client certificate."""
@@ -71,10 +82,9 @@ def load_kubeconfig(path: str | os.PathLike[str] | None = None, context: str = "
     else:
         named = [Path(name) for name in os.environ.get("KUBECONFIG", "").split(os.pathsep) if name]
         files = [file for file in named if file.exists()] or named or [Path.home() / ".kube" / "config"]
-    merged = _merge(files)
     where = os.pathsep.join(map(str, files))
     try:
-        return _connection(merged, context, where)
+        return _connection(_merge(files), context, where)
     except (KeyError, TypeError, AttributeError, binascii.Error) as error:
         raise ConfigError(f"{where}: not a usable kubeconfig: {error!r}") from error
 
@@ -83,14 +93,17 @@ def connect(path: str | os.PathLike[str] | None = None, context: str = "") -> Co
     """Connect like kubectl: use the given kubeconfig, $KUBECONFIG, ~/.kube/config, or the ServiceAccount of the current
     pod. Raises ConfigError, OSError."""
     default = Path.home() / ".kube" / "config"
-    if path is None and not context and not os.environ.get("KUBECONFIG") and not default.exists():
+    if path is None and not context and not os.environ.get("KUBECONFIG") and not os.path.lexists(default):
         if os.environ.get("KUBERNETES_SERVICE_HOST"):
             return in_cluster()
-        raise ConfigError(f"no kubeconfig: {default} does not exist; set KUBECONFIG or pass a kubeconfig")
+        raise NoKubeconfigError(f"no kubeconfig: {default} does not exist; set KUBECONFIG or pass a kubeconfig")
     try:
         return load_kubeconfig(path, context)
     except FileNotFoundError as error:
-        raise ConfigError(f"{error.filename}: no such file; pass another kubeconfig or set KUBECONFIG") from None
+        # like an empty file, a missing one in $KUBECONFIG selects no context
+        listed = Path(error.filename) in map(Path, os.environ.get("KUBECONFIG", "").split(os.pathsep))
+        kind = NoContextError if listed and path is None and not context else ConfigError
+        raise kind(f"{error.filename}: no such file; pass another kubeconfig or set KUBECONFIG") from None
 
 
 def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
@@ -125,7 +138,7 @@ def _merge(files: list[Path]) -> Object:
         merged["current-context"] = merged["current-context"] or document.get("current-context") or ""
         for section, singular in (("contexts", "context"), ("clusters", "cluster"), ("users", "user")):
             for entry in document.get(section) or []:
-                content = dict(entry.get(singular) or {}) | {"": file.parent}
+                content = {**(entry.get(singular) or {}), "": file.parent}
                 merged[section].setdefault(entry.get("name") or "", content)
     return merged
 
@@ -137,7 +150,9 @@ def _parse(file: Path) -> Object:
         documents = list(yaml_load_all(file.read_bytes()))
     except ValueError as error:
         raise ConfigError(f"{file}: not YAML: {error}") from error
-    if not documents or not isinstance(documents[0], dict):
+    if not documents or documents[0] is None:
+        return {}
+    if not isinstance(documents[0], dict):
         raise ConfigError(f"{file}: not a kubeconfig")
     return documents[0]
 
@@ -146,7 +161,7 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
     context = context or merged["current-context"]
     if not context:
         known = ", ".join(merged["contexts"]) or "none"
-        raise ConfigError(f"{where}: no current context; choose one of its contexts ({known})")
+        raise NoContextError(f"{where}: no current context; choose one of its contexts ({known})")
     chosen = _named(merged, "contexts", context, where)
     cluster = _named(merged, "clusters", chosen["cluster"], where)
     user: Object = _named(merged, "users", chosen["user"], where) if chosen.get("user") else {"": Path()}
@@ -171,7 +186,19 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
         exec=_plugin(user, cluster, server) if user.get("exec") else None,
         files=_files(user),
         proxy=cluster.get("proxy-url") or _proxy_of_environment(server),
+        headers=_impersonation(user, f"{where}: user {chosen.get('user')!r}"),
     )
+
+
+def _impersonation(user: Object, where: str) -> Headers:
+    name, uid = user.get("as") or "", user.get("as-uid") or ""
+    groups, extra = user.get("as-groups") or [], user.get("as-user-extra") or {}
+    if not name and (uid or groups or extra):
+        raise ConfigError(f"{where} has 'as-uid', 'as-groups' or 'as-user-extra', but no 'as'")
+    for values in ([name, uid], groups, *extra.values()):
+        if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
+            raise ConfigError(f"{where}: 'as' and 'as-uid' take a string; groups and extra values, a list of strings")
+    return impersonating((), name, uid, groups, extra)
 
 
 def _named(merged: Object, section: str, name: str, where: str) -> Object:
@@ -244,7 +271,7 @@ def _proxy_of_environment(server: str) -> str:
     names = ("HTTPS_PROXY", "https_proxy") if parts.scheme == "https" else ("HTTP_PROXY", "http_proxy")
     proxy = next((os.environ[name] for name in names if os.environ.get(name)), "")
     host = parts.hostname or ""
-    if not proxy or host == "localhost" or host == "::1" or host.startswith("127."):
+    if not proxy or _is_this_host(host):
         return ""
     for entry in (os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or "").split(","):
         entry = entry.strip()
@@ -253,6 +280,26 @@ def _proxy_of_environment(server: str) -> str:
         if "/" in entry and _within(host, entry):
             return ""
     return proxy if "://" in proxy else f"http://{proxy}"
+
+
+def _is_this_host(host: str) -> bool:
+    """Whether `host` is one of this machine's addresses. Every client inside a cluster connects to such an address:
+    that of its own server, or of the forwarder to the masters."""
+    import socket
+    from ipaddress import ip_address
+
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    try:
+        with socket.socket(socket.AF_INET if address.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.bind((host, 0))
+            # With ip_nonlocal_bind any address can be bound, but a foreign one has no route. This sends nothing.
+            probe.connect(probe.getsockname())
+    except OSError:
+        return address.is_loopback
+    return True
 
 
 def _within(host: str, network: str) -> bool:

@@ -75,10 +75,10 @@ class Head:
 
     def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
         """The text. These headers replace others with the same name, and those that concern one connection."""
-        own = dict(headers)
-        dropped = _DROPPED | {name.lower() for name in own}
+        own = list(headers)
+        dropped = _DROPPED | {name.lower() for name, _ in own}
         kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
-        lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own.items(), *kept])]
+        lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
         return "\r\n".join([*lines, "", ""]).encode("latin-1")
 
 
@@ -151,10 +151,10 @@ class Server:
         try:
             upgrade = "upgrade" in head.get("connection").lower()
             if head.get("authorization"):
-                identity.pop("Authorization", None)
+                identity = [header for header in identity if header[0] != "Authorization"]
             connection = "Upgrade, close" if upgrade else "close"
-            own = {"Host": self._upstream.host, "Connection": connection, **identity}
-            to_server.write(head.with_headers(own.items()))
+            own = [("Host", self._upstream.host), ("Connection", connection), *identity]
+            to_server.write(head.with_headers(own))
             sending = asyncio.create_task(_send_body(head, reader, to_server))
             tasks.append(sending)
             answer = await _read_head(from_server)

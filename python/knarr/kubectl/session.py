@@ -15,7 +15,8 @@ from typing import Any, Final, TypeVar
 from knarr.client.discovery import Served, discover, named
 from knarr.client.errors import ApiError, of_status
 from knarr.client.http import HttpClient
-from knarr.client.kubeconfig import Connection, connect
+from knarr.client.impersonation import impersonating
+from knarr.client.kubeconfig import Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.wire import Blocking, Wire, each, finish
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, seconds
@@ -87,7 +88,7 @@ class Session:
             return [Path(self.flags.kubeconfig)]
         named = [Path(name) for name in dict.fromkeys(os.environ.get("KUBECONFIG", "").split(os.pathsep)) if name]
         default = Path.home() / ".kube" / "config"
-        if not named and not default.exists() and (own := self._own_kubeconfig()):
+        if not os.environ.get("KUBECONFIG") and not os.path.lexists(default) and (own := self._own_kubeconfig()):
             return [own]
         return named or [default]
 
@@ -101,26 +102,22 @@ class Session:
         path = flags.kubeconfig or None
         try:
             found = connect(path, flags.context)
-        except ValueError:
+        except NoContextError as error:
             if flags.server:
                 found = Connection((flags.server,))
-            elif path or flags.context or (own := self._own_kubeconfig()) is None:
+            elif not isinstance(error, NoKubeconfigError) or (own := self._own_kubeconfig()) is None:
                 raise
             else:
                 found = connect(own)
         if flags.token:
             found = found.with_token(flags.token)
-        headers = [*found.headers]
-        headers += [("Impersonate-User", flags.as_)] if flags.as_ else []
-        headers += [("Impersonate-Uid", flags.as_uid)] if flags.as_uid else []
-        headers += [("Impersonate-Group", group) for group in flags.as_group]
         return replace(
             found,
             servers=(flags.server.rstrip("/"),) if flags.server else found.servers,
             server_name=flags.tls_server_name or found.server_name,
             insecure=flags.insecure_skip_tls_verify or found.insecure,
             ca=b"" if flags.insecure_skip_tls_verify else found.ca,
-            headers=tuple(headers),
+            headers=impersonating(found.headers, flags.as_, flags.as_uid, flags.as_group),
         )
 
     @cached_property

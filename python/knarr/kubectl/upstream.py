@@ -51,7 +51,7 @@ class Upstream:
         """The path in the server's URL, or ""."""
         return self._server.path.rstrip("/")
 
-    async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, dict[str, str]]:
+    async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, list[tuple[str, str]]]:
         """A connection, and the headers that identify the user. Raises OSError and CommandError."""
         async with self._turn:
             login = await asyncio.to_thread(self._log_in)
@@ -62,11 +62,11 @@ class Upstream:
             ssl=self._context(login.certificate) if secure else None,
             server_hostname=(self._connection.server_name or self._server.hostname) if secure else None,
         )
-        headers = dict(self._connection.headers)
+        headers = list(self._connection.headers)
         if login.token:
-            headers["Authorization"] = f"Bearer {login.token}"
+            headers.append(("Authorization", f"Bearer {login.token}"))
         elif self._connection.basic:
-            headers["Authorization"] = f"Basic {b64encode(self._connection.basic.encode()).decode()}"
+            headers.append(("Authorization", f"Basic {b64encode(self._connection.basic.encode()).decode()}"))
         return reader, writer, headers
 
     def _log_in(self) -> _Login:

@@ -16,7 +16,7 @@ FILTER = Filter(patterns("^.*"), patterns("^localhost$"), patterns("^/api/.*/exe
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-async def ask(request: bytes) -> tuple[bytes, bytes]:
+async def ask(request: bytes, headers: tuple[tuple[str, str], ...] = ()) -> tuple[bytes, bytes]:
     """What the client gets, and what has reached the API server."""
     arrived = b""
 
@@ -32,7 +32,7 @@ async def ask(request: bytes) -> tuple[bytes, bytes]:
 
     server = await asyncio.start_server(api, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    upstream = Upstream(Connection((url,), token="t"))
+    upstream = Upstream(Connection((url,), token="t", headers=headers))
     proxy = Server(upstream, FILTER, api_prefix="/", server_path="", files=None, static_prefix="/static/")
     listener = await asyncio.start_server(proxy.serve, "127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*listener.sockets[0].getsockname())
@@ -49,6 +49,12 @@ def test_a_request_gets_the_users_credentials() -> None:
     assert answer.endswith(b"\r\n\r\nok") and b"Connection: close" in answer
     assert arrived.startswith(b"GET /api/v1?a=b HTTP/1.1\r\n")
     assert b"Authorization: Bearer t\r\n" in arrived and b"X: y\r\n" in arrived and b"localhost" not in arrived
+
+
+def test_a_request_gets_every_impersonated_group() -> None:
+    headers = (("Impersonate-User", "u"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
+    _, arrived = asyncio.run(ask(b"GET /api HTTP/1.1\r\nHost: localhost\r\n\r\n", headers))
+    assert b"Impersonate-User: u\r\nImpersonate-Group: a\r\nImpersonate-Group: b\r\n" in arrived
 
 
 @pytest.mark.parametrize(

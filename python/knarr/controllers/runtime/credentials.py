@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, ApiError, NotFound
 from knarr.client.http import HttpClient
+from knarr.client.impersonation import without_impersonation
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Object, Resource
 
@@ -30,7 +32,7 @@ class Credentials:
     """Clients by account. The process's client must be allowed to create ServiceAccounts and tokens in kube-system."""
 
     def __init__(self, connection: Connection, client: HttpClient, *, own_accounts: bool = True) -> None:
-        self._connection = connection
+        self._connection = replace(connection, headers=without_impersonation(connection.headers))  # for the accounts
         self._client = client
         self._own_accounts = own_accounts
         self._clients: dict[str, HttpClient] = {}
