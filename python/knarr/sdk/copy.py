@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from knarr.sdk.objects import InputError
 from knarr.sdk.streams import STDERR, STDOUT
+from knarr.sdk.unpack import unpack
 
 if TYPE_CHECKING:
     from knarr.sdk.client import Client
@@ -68,7 +69,4 @@ async def _download(
     packed.seek(0)
     target = to / source.name if to.is_dir() else to  # noqa: ASYNC240 - a look at a local folder
     with tarfile.open(fileobj=packed) as archive:
-        for member in archive:
-            # rename the copied entry; the paths below it stay the same
-            member.name = str(PurePosixPath(target.name, *PurePosixPath(member.name).parts[1:]))
-            archive.extract(member, target.parent, filter="data")
+        unpack(archive, target)

@@ -1,0 +1,60 @@
+"""Goal: `Client.cp` from a pod writes the files, and nothing outside the destination. Method: crafted archives."""
+
+from __future__ import annotations
+
+import io
+import tarfile
+from pathlib import Path
+from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
+
+import pytest
+from knarr.sdk.unpack import UnsafeArchiveError, unpack
+
+Entry = tuple[str, bytes, str]
+
+
+def unpack_entries(entries: list[Entry], target: Path) -> None:
+    """An entry is a name, a type, and the content or the target of a link."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for name, kind, text in entries:
+            member = tarfile.TarInfo(name)
+            member.type, member.mode = kind, 0o4777
+            member.size, member.linkname = (len(text), "") if kind == REGTYPE else (0, text)
+            archive.addfile(member, io.BytesIO(text.encode()))
+    packed.seek(0)
+    with tarfile.open(fileobj=packed) as archive:
+        unpack(archive, target)
+
+
+def test_files_and_links_arrive_under_the_new_name(tmp_path: Path) -> None:
+    entries = [("d", DIRTYPE, ""), ("d/a/f", REGTYPE, "x"), ("d/soft", SYMTYPE, "a/f"), ("d/hard", LNKTYPE, "d/a/f")]
+    for _ in range(2):
+        unpack_entries(entries, tmp_path / "new")
+        assert [(tmp_path / "new" / name).read_text() for name in ("a/f", "soft", "hard")] == ["x"] * 3
+    assert (tmp_path / "new/a/f").stat().st_mode & 0o7777 == 0o755
+
+
+@pytest.mark.parametrize(
+    "entries",
+    [
+        [("d/../other", REGTYPE, "x")],
+        [("d/up", SYMTYPE, ".."), ("d/up/other", REGTYPE, "x")],
+        [("d", SYMTYPE, "."), ("d/other", REGTYPE, "x")],
+        [("d/hard", LNKTYPE, "d/../other"), ("d/hard", REGTYPE, "x")],
+        [("d/soft", SYMTYPE, "../other"), ("d/hard", LNKTYPE, "d/soft"), ("d/hard", REGTYPE, "x")],
+        [("d/soft", SYMTYPE, "/absolute")],
+        [("d/soft", SYMTYPE, "../..")],
+        [("d/device", CHRTYPE, "")],
+    ],
+)
+def test_an_entry_that_leaves_the_destination_is_rejected(tmp_path: Path, entries: list[Entry]) -> None:
+    (tmp_path / "other").write_text("mine")
+    with pytest.raises(UnsafeArchiveError):
+        unpack_entries(entries, tmp_path / "new")
+    assert (tmp_path / "other").read_text() == "mine"
+
+
+def test_a_file_replaces_a_link_instead_of_following_it(tmp_path: Path) -> None:
+    unpack_entries([("d/f", SYMTYPE, "../other"), ("d/f", REGTYPE, "x")], tmp_path / "new")
+    assert (tmp_path / "new/f").read_text() == "x" and not (tmp_path / "other").exists()
