@@ -6,6 +6,7 @@ from __future__ import annotations
 import gc
 import json
 import logging
+import resource
 import sys
 from collections.abc import Callable
 
@@ -44,6 +45,10 @@ def as_role(name: str, start: Callable[[], None]) -> None:
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     logging.getLogger(f"knarr.{name}").info("starting")
     gc.set_threshold(*COLLECT_AFTER)
+    # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
+    # programs do. The node's containerd and its containers inherit it.
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     try:
         start()
     except Refusal as refusal:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import threading
 from pathlib import Path
 
 SOCKET_PATH_BYTES_MAX = 104
@@ -24,11 +26,43 @@ def socket_dir(preferred: Path, longest_name: str, fallback: Path) -> Path:
     return fallback / f"knarr-{short_id(str(preferred))}"
 
 
-def write_atomic(path: Path, data: bytes, mode: int = 0o644) -> None:
-    """Replace the file's content atomically; readers see either the old or the new bytes."""
-    scratch = path.with_name(f".{path.name}.{os.getpid()}")
+def write_atomic(path: Path, data: bytes, mode: int = 0o644, *, durable: bool = True) -> None:
+    """Replace the file's content atomically; readers see either the old or the new bytes.
+
+    durable: the new content survives a power cut. Without it, a power cut may leave the file empty.
+    """
+    scratch = path.with_name(f".{path.name}.{threading.get_native_id()}")
     descriptor = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        os.fchmod(descriptor, mode)
-        file.write(data)
-    os.replace(scratch, path)
+    try:
+        with os.fdopen(descriptor, "wb") as file:
+            os.fchmod(descriptor, mode)
+            file.write(data)
+            if durable:
+                file.flush()
+                os.fsync(descriptor)
+        os.replace(scratch, path)
+    except OSError:
+        scratch.unlink(missing_ok=True)
+        raise
+    if durable:
+        sync_directory(path.parent)
+
+
+def make_directory(path: Path, mode: int = 0o777) -> None:
+    """Create a directory and its missing parents, so that they survive a power cut. mode: of the last one."""
+    missing = [each for each in (path, *path.parents) if not each.exists()]
+    path.mkdir(mode, parents=True, exist_ok=True)
+    for each in missing:
+        sync_directory(each.parent)
+
+
+def sync_directory(path: Path) -> None:
+    """Write the directory's entries to disk: fsync of a new or renamed file does not cover its name."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # some network and shared file systems cannot sync a directory
+            raise
+    finally:
+        os.close(descriptor)

@@ -1,62 +1,120 @@
-"""Processes that outlive their starter: identifies them by more than their pid, and waits for processes that are not
-children."""
+"""Processes of this machine. They are identified by pid and start time, and waited for through pidfds, even if they
+are not our children.
+
+A pid alone does not identify a process, because it is reused. Together with the start time (clock ticks since boot,
+/proc/PID/stat field 22) it does, until the next boot: state files therefore hold the boot's id too. So we never signal
+a process that we did not start. Source: proc(5), pidfd_open(2).
+
+asyncio is imported where it is used, because the supervisor has no other need for it.
+"""
 
 from __future__ import annotations
 
-import asyncio
+import ctypes
+import errno
 import os
+import select
 import signal
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
+from typing import Any
+
+# Portable builds of Python lack os.pidfd_open. These numbers are the same on x86-64 and arm64.
+SYS_PIDFD_SEND_SIGNAL, SYS_PIDFD_OPEN = 424, 434
+SLOW_DISK_BYTES_PER_SECOND = 1 << 20
+KILL_SECONDS_MAX = 60.0  # a killed process still finishes its disk I/O and frees its memory
+
+_libc = ctypes.CDLL(None, use_errno=True)
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Process:
-    """Pid and start time (clock ticks since boot), which together identify a process even if the pid is reused."""
+    """One of our processes. started: clock ticks since boot."""
 
     pid: int
     started: int
 
-    @staticmethod
-    def of(pid: int) -> Process | None:
-        """The running process with this pid; None if there is none or it is a zombie."""
+    @classmethod
+    def of(cls, pid: int) -> Process | None:
+        """The process that currently has this pid, or None."""
+        fields = stat_fields(pid)
+        return cls(pid, int(fields[19])) if fields and fields[0] not in "ZX" else None
+
+    @classmethod
+    def from_json(cls, value: Any) -> Process | None:
+        """The process from a state file, if it is still running."""
         try:
-            text = Path(f"/proc/{pid}/stat").read_text()
-        except (FileNotFoundError, ProcessLookupError):
+            named = cls(int(value["pid"]), int(value["started"]))
+        except (KeyError, TypeError, ValueError):
             return None
-        fields = text[text.rindex(")") + 2 :].split()
-        return None if fields[0] in "ZX" else Process(pid, int(fields[19]))
+        return named if value.get("boot", boot_id()) == boot_id() and named.alive() else None
+
+    def to_json(self) -> dict[str, Any]:
+        return {"pid": self.pid, "started": self.started, "boot": boot_id()}
 
     def alive(self) -> bool:
         return Process.of(self.pid) == self
 
-    def signal(self, number: signal.Signals) -> None:
-        """Does nothing if the process has ended."""
-        if self.alive():
-            try:
-                os.kill(self.pid, number)
-            except ProcessLookupError:
-                return
+    def signal(self, number: int) -> None:
+        """Send a signal to exactly this process; does nothing if it has ended."""
+        descriptor = self.open()
+        if descriptor is None:
+            return
+        try:
+            _syscall(SYS_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+        except ProcessLookupError:
+            return
+        finally:
+            os.close(descriptor)
+
+    def open(self) -> int | None:
+        """A pidfd, which becomes readable when the process ends; None if it has already ended. The caller must close
+        it."""
+        try:
+            descriptor = _syscall(SYS_PIDFD_OPEN, self.pid, 0)
+        except OSError as cause:
+            if cause.errno in (errno.ESRCH, errno.EINVAL, errno.ENOENT):
+                return None
+            raise
+        if not self.alive():
+            os.close(descriptor)
+            return None
+        return descriptor
+
+    def wait(self, seconds: float) -> bool:
+        """Wait up to `seconds` for the process to end; returns whether it did."""
+        descriptor = self.open()
+        if descriptor is None:
+            return True
+        try:
+            poll = select.poll()
+            poll.register(descriptor, select.POLLIN)
+            return bool(poll.poll(seconds * 1000))
+        finally:
+            os.close(descriptor)
+
+    def end(self, grace_seconds: float) -> None:
+        """Send SIGTERM, and after `grace_seconds` SIGKILL to those that are left."""
+        self.signal(signal.SIGTERM)
+        if not self.wait(grace_seconds):
+            self.signal(signal.SIGKILL)
+            self.wait(KILL_SECONDS_MAX)
 
     async def ended(self) -> None:
         """Wait until it has ended; reaps it if it is our child."""
-        try:
-            fd = os.pidfd_open(self.pid)
-        except ProcessLookupError:
-            return
-        try:
-            if not self.alive():
-                return
-            loop = asyncio.get_running_loop()
-            done: asyncio.Future[None] = loop.create_future()
-            loop.add_reader(fd, _resolve, done)
+        import asyncio
+
+        descriptor = self.open()
+        if descriptor is not None:
+            loop, done = asyncio.get_running_loop(), asyncio.Event()
+            loop.add_reader(descriptor, done.set)
             try:
-                await done
+                await done.wait()
             finally:
-                loop.remove_reader(fd)
-        finally:
-            os.close(fd)
-            self.reap()
+                loop.remove_reader(descriptor)
+                os.close(descriptor)
+        self.reap()
 
     def reap(self) -> None:
         try:
@@ -66,6 +124,8 @@ class Process:
 
     async def stop(self, grace_seconds: float) -> None:
         """Send SIGTERM, and SIGKILL after the grace period; returns when it has ended."""
+        import asyncio
+
         self.signal(signal.SIGTERM)
         try:
             async with asyncio.timeout(grace_seconds):
@@ -73,6 +133,49 @@ class Process:
         except TimeoutError:
             self.signal(signal.SIGKILL)
             await self.ended()
+
+    def resident_bytes(self) -> int:
+        """The memory of the process, including its proportional share of common pages (smaps_rollup, Pss)."""
+        try:
+            with open(f"/proc/{self.pid}/smaps_rollup") as file:
+                for line in file:
+                    if line.startswith("Pss:"):
+                        return int(line.split()[1]) * 1024
+        except OSError:
+            return 0
+        return 0
+
+    def has_environment(self, name: str) -> bool:
+        """Whether it was started with this environment variable."""
+        try:
+            with open(f"/proc/{self.pid}/environ", "rb") as file:
+                return any(each.startswith(os.fsencode(f"{name}=")) for each in file.read().split(b"\0"))
+        except OSError:
+            return False
+
+    def cpu_seconds(self) -> float:
+        """User and system CPU time used so far."""
+        fields = stat_fields(self.pid)
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") if fields else 0.0
+
+    def busy_seconds(self) -> float:
+        """An estimate of how long it has worked so far: on a CPU, in the queue for one, or with a slow disk."""
+        directory = Path(f"/proc/{self.pid}")
+        try:
+            threads = os.listdir(directory / "task")
+        except OSError:
+            return 0.0
+        schedules = (_read(directory / "task" / thread / "schedstat").split() for thread in threads)
+        queued_ns = sum(int(fields[1]) for fields in schedules if fields)
+        counters = dict(line.split(": ") for line in _read(directory / "io").splitlines())
+        disk_bytes = int(counters.get("read_bytes", 0)) + int(counters.get("write_bytes", 0))
+        return self.cpu_seconds() + queued_ns / 1e9 + disk_bytes / SLOW_DISK_BYTES_PER_SECOND
+
+
+@cache
+def boot_id() -> str:
+    """A text that changes with every boot of this machine."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 def running(*arguments: bytes) -> list[Process]:
@@ -89,6 +192,27 @@ def running(*arguments: bytes) -> list[Process]:
     return sorted(found, key=lambda process: process.started)
 
 
-def _resolve(done: asyncio.Future[None]) -> None:
-    if not done.done():
-        done.set_result(None)
+def stat_fields(pid: int) -> list[str]:
+    """The fields of /proc/PID/stat from the third (state) on; empty if there is no such process."""
+    try:
+        with open(f"/proc/{pid}/stat", errors="replace") as file:
+            text = file.read()
+    except OSError:
+        return []
+    return text[text.rindex(")") + 2 :].split()
+
+
+def _read(path: Path) -> str:
+    """A file of /proc; "" if its process has ended or the kernel was built without it."""
+    try:
+        return path.read_text()
+    except OSError:
+        return ""
+
+
+def _syscall(*arguments: int) -> int:
+    result: int = _libc.syscall(*map(ctypes.c_long, arguments))
+    if result < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return result
