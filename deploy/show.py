@@ -23,6 +23,7 @@ from knarr import codec
 from knarr.client import ApiError, HttpClient, NotFound, Resource, load_kubeconfig
 from knarr.cluster import images
 from knarr.cluster.config import Config, bracketed, default_data_dir, load
+from knarr.cluster.refusal import Refusal
 
 EXAMPLE = Path(__file__).with_name("examples") / "hello" / "hello.yaml"
 MANAGER = "knarr-up"
@@ -94,14 +95,33 @@ async def available(client: HttpClient) -> str | None:
     ready = state.get("availableReplicas", 0)
     current = state.get("observedGeneration") == found["metadata"]["generation"]
     done = current and ready == wanted and state.get("updatedReplicas", 0) == wanted
-    return None if done else f"{ready} of {wanted}"
+    if done:
+        return None
+    pods = await client.list(RESOURCES["Pod"], NAMESPACE, label_selector="app=hello")
+    return "; ".join([f"{ready} of {wanted}", *sorted({reason for pod in pods["items"] for reason in obstacles(pod)})])
+
+
+def obstacles(pod: dict[str, Any]) -> list[str]:
+    """Why a pod is not scheduled, or why its containers do not run."""
+    status = pod.get("status", {})
+    causes = [each for each in status.get("conditions", ()) if each.get("reason") == "Unschedulable"]
+    causes += [each["state"].get("waiting") for each in status.get("containerStatuses", ())]
+    return [cause["reason"] for cause in causes if cause]
 
 
 async def page_through_dns(client: HttpClient) -> str:
-    """The page that a pod gets under the Service's DNS name. A visitor pod fetches it and prints it to its log."""
+    """The page that a pod gets under the Service's DNS name. A visitor pod fetches it and prints it to its log.
+
+    The visitor is not one of the Service's pods: a pod that reaches itself takes another path through the kernel.
+    """
     pods, name = RESOURCES["Pod"], "hello-visitor"
     await deleted(client, name)
-    command = "until timeout 2 wget -q -O - http://hello.default.svc.cluster.local/; do sleep 0.2; done"
+    # Each attempt may take longer than the last, for slow hosts. Only the last one's output goes to the log.
+    command = (
+        "for seconds in $(seq 2 15); do"
+        " timeout $seconds wget -q -O - http://hello.default.svc.cluster.local/ >/tmp/out 2>&1 && exec cat /tmp/out;"
+        " sleep 1; done 2>/dev/null; cat /tmp/out; exit 1"
+    )
     await client.create(
         pods,
         {
@@ -110,7 +130,6 @@ async def page_through_dns(client: HttpClient) -> str:
             "metadata": {"name": name},
             "spec": {
                 "restartPolicy": "Never",
-                "activeDeadlineSeconds": 60,
                 "terminationGracePeriodSeconds": 0,
                 "containers": [{"name": "visitor", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", command]}],
             },
@@ -118,16 +137,20 @@ async def page_through_dns(client: HttpClient) -> str:
         NAMESPACE,
     )
 
+    async def log() -> str:
+        return (await client.request("GET", pods.path(NAMESPACE, name, "log"), accept="*/*")).decode()
+
     async def ended() -> str | None:
-        phase = (await client.get(pods, name, NAMESPACE)).get("status", {}).get("phase", "Pending")
+        pod = await client.get(pods, name, NAMESPACE)
+        phase = pod.get("status", {}).get("phase", "Pending")
         if phase == "Failed":
-            raise SystemExit(f"error: the pod {name} could not fetch the page; see its log")
-        return None if phase == "Succeeded" else str(phase)
+            raise failure(f"a pod could not fetch the page from the Service: {(await log()).strip() or 'no response'}")
+        return None if phase == "Succeeded" else "; ".join([phase, *obstacles(pod)])
 
     await waited("a pod has fetched the page by the Service's DNS name", ended)
-    page = await client.request("GET", pods.path(NAMESPACE, name, "log"), accept="*/*")
+    page = await log()
     await deleted(client, name)
-    return page.decode()
+    return page
 
 
 async def deleted(client: HttpClient, name: str) -> None:
@@ -148,13 +171,13 @@ async def deleted(client: HttpClient, name: str) -> None:
 
 async def page_from_host(url: str) -> str:
     """The page that this host gets. The first attempts may come before the last rule is in place."""
-    end = time.monotonic() + 10
+    end = time.monotonic() + 60
     while True:
         try:
             return await asyncio.to_thread(fetch, url)
-        except OSError:
+        except OSError as error:
             if time.monotonic() > end:
-                raise
+                raise failure(f"this host could not fetch {url}: {error}") from None
             await asyncio.sleep(0.2)
 
 
@@ -165,15 +188,16 @@ def fetch(url: str) -> str:
 
 
 async def waited(what: str, state: Callable[[], Awaitable[str | None]], *, quiet: bool = False) -> None:
-    """Call `state` until it returns None, and show its other results meanwhile."""
-    end = time.monotonic() + WAIT_SECONDS_MAX
-    last = None
+    """Call `state` until it returns None, and show its other results meanwhile. A new result extends the deadline."""
+    seen: set[str] = set()
     while (now := await state()) is not None:
-        if now != last and not quiet:
-            say(f"waiting: {what} ({now})")
-        last = now
+        if now not in seen:
+            seen.add(now)
+            end = time.monotonic() + WAIT_SECONDS_MAX
+            if not quiet:
+                say(f"waiting: {what} ({now})")
         if time.monotonic() > end:
-            raise SystemExit(f"error: not within {WAIT_SECONDS_MAX:.0f} s: {what} ({now})")
+            raise failure(f"no progress for {WAIT_SECONDS_MAX:.0f} s while waiting until {what} ({now})")
         await asyncio.sleep(0.1)
     if not quiet:
         say(what)
@@ -188,6 +212,10 @@ async def table(client: HttpClient, resource: Resource, namespace: str = "") -> 
     widths = [max(len(row[i]) for row in rows) + 3 for i in range(len(shown))]
     lines = ["".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip() for row in rows]
     return "\n".join(lines) + "\n"
+
+
+def failure(message: str) -> SystemExit:
+    return SystemExit(f"error: {message}\nhint: see `knarr check`, `knarr status` and `knarr describe pods`")
 
 
 def say(text: str) -> None:
@@ -205,3 +233,5 @@ if __name__ == "__main__":
         asyncio.run(main(config))
     except ApiError as error:
         raise SystemExit(f"error: {error}") from None
+    except Refusal as refusal:
+        raise SystemExit(refusal.text()) from None

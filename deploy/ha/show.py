@@ -175,7 +175,8 @@ def on_host(action: str, data_dir: Path) -> None:
 def fetch(host: Host, port: str) -> str:
     """The page that a host gets on its own address."""
     program = (
-        f"import urllib.request as u; print(u.urlopen('http://{host.address}:{port}/', timeout=5).read().decode())"
+        "import urllib.request as u; direct = u.build_opener(u.ProxyHandler({})); "
+        f"print(direct.open('http://{host.address}:{port}/', timeout=5).read().decode())"
     )
     end = time.monotonic() + 10
     while True:
