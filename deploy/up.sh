@@ -7,8 +7,7 @@ cd "$(dirname "$0")/.."
 . deploy/lib.sh
 no_arguments deploy/up.sh "$@"
 
-# said before anything is installed, and not to who only starts what somebody built
-is_built || { need_rust; build_packages; }
+is_built || build_packages
 [ -n "${BUILD_ONLY:-}" ] || [ "$(id -u)" != 0 ] || { node_packages; [ "${RUNTIME:-}" != docker ] || docker_packages; }
 build
 [ -z "${BUILD_ONLY:-}" ] || { say "built: .venv/bin/knarr"; exit 0; }

@@ -8,7 +8,7 @@ cd "$(dirname "$0")/../.."
 no_arguments deploy/ha/up.sh "$@"
 [ "$(id -u)" = 0 ] || fail "network namespaces need root" "run as root"
 
-is_built || { need_rust; build_packages; }
+is_built || build_packages
 node_packages
 build
 local_images
