@@ -29,6 +29,12 @@ TOOLS = (
     "sed",
     "cat",
     "mktemp",
+    "tee",
+    "uname",
+    "chmod",
+    "cp",
+    "realpath",
+    "basename",
 )
 
 
@@ -51,6 +57,7 @@ def bare(tmp_path: Path) -> Path:
 
 def program(checkout: Path, name: str, script: str) -> None:
     path = checkout / "bin" / name
+    path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
@@ -67,6 +74,13 @@ def script(checkout: Path, name: str, *arguments: str, **environment: str) -> Do
         check=False,
     )
     return Done(done.returncode, done.stdout, done.stderr)
+
+
+def library(checkout: Path, commands: str, os_release: str = "ID=debian") -> Done:
+    """Run shell commands with the functions of deploy/lib.sh."""
+    (checkout / "os-release").write_text(os_release)
+    (checkout / "deploy" / "commands.sh").write_text(f"set -eu\n. deploy/lib.sh\n{commands}\n")
+    return script(checkout, "commands.sh", OS_RELEASE="./os-release")
 
 
 def two_lines(done: Done, error: str, hint: str) -> None:
@@ -93,54 +107,108 @@ def test_arguments_are_not_passed_over(bare: Path, name: str) -> None:
     assert not called.exists()
 
 
-def test_without_rust_it_says_how_to_get_it(bare: Path) -> None:
+def test_a_failed_download_of_rust_says_what_to_do(bare: Path) -> None:
+    program(bare, "curl", "exit 6")
     two_lines(
-        script(bare, "up.sh"),
-        "Rust 1.95 or later is needed",
-        "install rustup (https://rustup.rs), then: rustup toolchain install stable",
+        library(bare, "build"),
+        "Rust 1.95 or later is needed, and could not be downloaded",
+        "check the network and HTTPS_PROXY, or install it yourself: https://rustup.rs",
     )
     assert not (bare / ".venv").exists()
 
 
 def test_rust_from_the_users_own_folder_is_found(bare: Path) -> None:
     """rustup installs to ~/.cargo/bin, which is not in every root's PATH."""
-    (bare / ".cargo" / "bin").mkdir(parents=True)
     for name in ("cargo", "rustc"):
-        program(bare, name, "echo rustc 1.70.0")
-        (bare / "bin" / name).rename(bare / ".cargo" / "bin" / name)
-    two_lines(script(bare, "up.sh"), "Rust 1.95 or later is needed, this is 1.70.0", "rustup update stable")
+        program(bare / ".cargo", name, "echo rustc 1.96.0")
+    assert library(bare, "need_rust; rustc") == Done(0, "rustc 1.96.0\n", "")
 
 
 @pytest.mark.parametrize(
-    ("version", "enough"), [("1.94.9", False), ("1.9.0", False), ("1.95.0", True), ("1.100.0", True), ("2.0.0", True)]
+    ("version", "used"), [("", "1.95.7"), ("1.94.9", "1.95.7"), ("1.9.0", "1.95.7"), ("1.95.0",) * 2, ("1.100.0",) * 2]
 )
-def test_the_version_of_rust_is_compared_as_numbers(bare: Path, version: str, enough: bool) -> None:
-    program(bare, "cargo", "exit 0")
-    program(bare, "rustc", f"echo 'rustc {version} (0000000 2026-01-01)'")
-    done = run("sh", "-ec", f"cd {bare}; . deploy/lib.sh; need_rust", PATH=str(bare / "bin"), HOME=str(bare))
-    if enough:
-        assert (done.code, done.err) == (0, "")
-    else:
-        two_lines(done, f"Rust 1.95 or later is needed, this is {version}", "rustup update stable")
+def test_a_missing_or_old_rust_is_downloaded_once(bare: Path, version: str, used: str) -> None:
+    for name in ("cargo", "rustc"):
+        program(bare / "toolchain", name, "echo 1.95.7")
+        if version:
+            program(bare, name, f"echo {version}")
+    program(bare / "server", "rustup-init", 'cp -r toolchain/bin "$CARGO_HOME"')
+    program(bare, "curl", 'until [ "$1" = --output ]; do shift; done; cp server/bin/rustup-init "$2"')
+    assert library(bare, "need_rust; rustc").out == f"{used}\n"
+    assert library(bare, "need_rust; rustc") == Done(0, f"{used}\n", "")
+    assert not (bare / ".cargo").exists()
 
 
-def test_missing_packages_are_named_to_who_cannot_install_them(bare: Path) -> None:
-    program(bare, "cargo", "exit 0")
-    program(bare, "rustc", "echo rustc 1.95.0")
+def test_an_old_python_is_used_to_download_a_supported_one(bare: Path) -> None:
+    program(bare, "python3", 'case $2 in *version_info*) exit 1 ;; venv) mkdir -p "$3"; cp -r uv/bin "$3" ;; esac')
+    program(bare / "uv", "pip", "exit 0")
+    program(bare / "uv", "uv", 'until [ "$1" = --install-dir ]; do shift; done; cp -r cpython-3.13 "$2"')
+    program(bare / "cpython-3.13", "python3", "echo downloaded")
+    done = library(bare, 'need_python cache >/dev/null; "$PYTHON"', "ID=ubuntu")
+    assert (done.code, done.out) == (0, "downloaded\n"), done
+
+
+def test_rhel_gets_its_own_newer_python(bare: Path) -> None:
+    program(bare, "python3", "exit 1")
+    program(bare / "rpm", "python3.12", "exit 0")
+    program(bare, "dnf", 'cp "rpm/bin/$4" bin')
+    assert library(bare, "need_python cache; echo $PYTHON", "ID=rhel").out == "python3.12\n"
+
+
+@pytest.mark.parametrize(
+    ("release", "package", "hint"),
+    [
+        ("ID=debian", "iproute2", "run as root, or: apt-get install iproute2"),
+        ("ID=linuxmint ID_LIKE=ubuntu", "iproute2", "run as root, or: apt-get install iproute2"),
+        ("ID=fedora", "iproute", "run as root, or: dnf install iproute"),
+        ('ID=rocky ID_LIKE="rhel centos fedora"', "iproute", "run as root, or: dnf install iproute"),
+        ("ID=arch", "iproute2", "install their equivalents with this system's package manager"),
+    ],
+)
+def test_missing_packages_have_the_distributions_names(bare: Path, release: str, package: str, hint: str) -> None:
     program(bare, "id", "echo 1000")
-    done = script(bare, "up.sh")
-    assert done.code == 1 and "error: these packages are missing: " in done.err and " gcc" in done.err
-    assert done.err.splitlines()[-1].startswith("hint: run as root, or: apt-get install ")
+    done = library(bare, "install_packages absent=iproute2 sh=dash /absent,/bin/sh=dash", release)
+    two_lines(done, f"these packages are missing: {package}", hint)
 
 
 def test_a_failing_apt_is_shown(bare: Path) -> None:
     program(bare, "apt-get", "echo 'E: no network'; exit 100")
-    done = run(
-        "sh", "-ec", f"cd {bare}; . deploy/lib.sh; install_packages no-such-program=no-such-package",
-        PATH=str(bare / "bin"), HOME=str(bare),
-    )  # fmt: skip
+    done = library(bare, "install_packages no-such-program=no-such-package")
     assert done.code == 1 and "E: no network" in done.err
     assert "error: apt-get could not install: no-such-package" in done.err
+
+
+def test_the_deb_depends_on_every_package_that_a_node_needs(bare: Path) -> None:
+    needed = library(bare, 'is_present() { false; }; add_packages() { echo "$@"; }; runtime_packages').out.split()
+    assert "kmod" in needed
+    assert set(needed) <= set((bare / "deploy/packaging/control").read_text().replace(",", " ").split())
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("install.sh", "expected one package, or --uninstall"),
+        ("install.sh knarr.tar.gz", "knarr.tar.gz is neither a .deb nor a wheel"),
+        ("package.sh --arch", "--arch needs a value"),
+        ("package.sh --arch armhf", "--arch must be amd64 or arm64, not armhf"),
+        ("package.sh --arch arm64 --wheel a.whl", "--wheel and --arch cannot be combined"),
+    ],
+)
+def test_invalid_arguments_are_rejected(bare: Path, command: str, error: str) -> None:
+    name, *arguments = command.split()
+    assert script(bare, name, *arguments) == Done(2, "", f"error: {error}\nhint: see sh deploy/{name} --help\n")
+
+
+@pytest.mark.parametrize("code", [0, 1])
+def test_the_build_shows_its_progress_and_keeps_its_exit_code(bare: Path, code: int) -> None:
+    for name in ("cargo", "rustc", "python3"):
+        program(bare, name, "echo rustc 1.95.0")
+    program(bare / ".venv", "pip", "exit 0")
+    program(bare / ".venv", "maturin", f"echo Compiling knarr-store; exit {code}")
+    (bare / ".venv" / "built").touch()
+    done = library(bare, "build")
+    assert done.code == code and "Compiling knarr-store" in done.err, done
+    assert (bare / ".venv" / "built").exists() == (code == 0)
 
 
 def test_a_build_that_is_done_is_not_done_again(bare: Path) -> None:
@@ -155,6 +223,7 @@ def test_a_build_that_is_done_is_not_done_again(bare: Path) -> None:
     source = bare / "rust" / "lib.rs"
     source.touch()
     os.utime(source, (later, later))
+    program(bare, "curl", "exit 6")
     done = run(*ask, **environment)
     assert done.code == 1 and "Rust 1.95 or later is needed" in done.err, "a changed source asks for the compiler"
 
@@ -183,8 +252,6 @@ def test_build_only_stops_after_the_build(bare: Path) -> None:
     for name in ("cargo", "cc", "make", "git"):
         program(bare, name, "exit 0")
     program(bare, "rustc", "echo rustc 1.95.0")
-    if not Path("/usr/include/stdlib.h").exists() or not Path("/usr/share/doc/python3-venv").exists():
-        program(bare, "apt-get", "exit 0")
     done = script(bare, "up.sh", BUILD_ONLY="1")
     assert done.code == 0 and done.err.splitlines()[-1].endswith("built: .venv/bin/knarr"), done
     assert "started" not in done.err

@@ -1,0 +1,112 @@
+#!/bin/sh
+# Installs or upgrades knarr from a built package, with the system packages that a node needs. Starts no cluster.
+# usage: sh install.sh PACKAGE       the path or URL of a .deb (Debian, Ubuntu) or of a wheel (also Fedora, RHEL)
+#        sh install.sh --uninstall   stops the cluster and removes knarr; keeps the data and the configuration
+set -eu
+caller=$PWD
+script=$(realpath "$0")
+cd "$(dirname "$script")/.."
+. deploy/lib/messages.sh
+. deploy/lib/system.sh
+. deploy/lib/python.sh
+. deploy/lib/service.sh
+cd "$caller"
+
+# Where a wheel goes. deploy/packaging/deb.py has the layout of the .deb.
+VENV=/opt/knarr/venv
+DOWNLOADED_PYTHON=/opt/knarr/cpython
+COMMAND=/usr/local/bin/knarr
+UNIT=/usr/local/lib/systemd/system/knarr.service
+
+deb_is_installed() { [ -e /usr/lib/knarr/pyvenv.cfg ]; }
+wheel_is_installed() { [ "$(readlink $COMMAND)" = $VENV/bin/knarr ]; }
+reject_switch() { fail "knarr is already installed from a $1" "first run sh $0 --uninstall, which keeps the data"; }
+
+install_deb() {
+    [ "$(package_manager)" = apt-get ] || fail "a .deb needs Debian or Ubuntu" "install the wheel instead"
+    ! wheel_is_installed || reject_switch wheel
+    [ "$(dpkg-deb --field "$1" Package)" = knarr ] || fail "$package is not a knarr package"
+    architecture=$(dpkg --print-architecture)
+    [ "$(dpkg-deb --field "$1" Architecture)" = "$architecture" ] ||
+        fail "$package is for another architecture" "use the package for $architecture"
+    # The network is used only if a dependency is missing.
+    if ! plan=$(apt_install --simulate "$1" 2>&1) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst knarr '; then
+        apt_update
+    fi
+    apt_install --reinstall --allow-downgrades "$1" >&2 ||
+        fail "apt-get could not install $package" "if this system's python3 is not 3.11.2 to 3.14, install the wheel instead"
+}
+
+install_wheel() {
+    ! deb_is_installed || reject_switch .deb
+    [ ! -e $COMMAND ] || wheel_is_installed || fail "$COMMAND belongs to another installation" "remove it first"
+    case ${1##*/} in
+    knarr-*_"$(uname -m)".whl) ;;
+    *) fail "$package is not a knarr wheel for $(uname -m)" "pip needs the wheel's original file name" ;;
+    esac
+    # shellcheck disable=SC2119
+    runtime_packages
+    # An upgrade of the distribution may have removed the environment's Python.
+    $VENV/bin/pip --version >/dev/null 2>&1 || {
+        need_python $DOWNLOADED_PYTHON
+        "$PYTHON" -I -m venv --clear $VENV
+    }
+    say "installing knarr into $VENV"
+    # The first call skips a wheel whose version is installed, although it may be another build.
+    { pip_install "$1" && { ! wheel_is_installed || pip_install --force-reinstall --no-deps "$1"; }; } ||
+        fail "pip could not install $package" "its dependencies come from PyPI, or from PIP_INDEX_URL or PIP_FIND_LINKS"
+    mkdir -p "${COMMAND%/*}" "${UNIT%/*}"
+    ln -sf $VENV/bin/knarr $COMMAND
+    sed "s|/usr/bin/knarr|$COMMAND|g" $VENV/lib/python*/site-packages/knarr/cluster/knarr.service >$UNIT
+    reload_units
+    restart_upgraded $VENV
+}
+
+pip_install() { $VENV/bin/pip install --disable-pip-version-check -q --only-binary :all: "$@"; }
+
+uninstall() {
+    if deb_is_installed; then
+        dpkg --purge knarr >&2
+    elif wheel_is_installed; then
+        stop_clusters $VENV
+        rm -rf $VENV $DOWNLOADED_PYTHON $UNIT $COMMAND
+        rmdir --ignore-fail-on-non-empty "${VENV%/*}"
+        reload_units
+    else
+        say "knarr is not installed"
+        return
+    fi
+    say "knarr is removed; its data, its configuration and the system packages are kept"
+}
+
+[ $# = 1 ] || usage_error "$0" "expected one package, or --uninstall"
+package=$1
+name=$(basename -- "${package%%\?*}")
+case $name in
+-h | --help) show_help "$script" ;;
+--uninstall | *.deb | *.whl) ;;
+*) usage_error "$0" "$package is neither a .deb nor a wheel" ;;
+esac
+[ "$(id -u)" = 0 ] || fail "changing the installation needs root" "run it with sudo"
+# A service must not depend on a Python in somebody's home directory, and every user must be able to run the command.
+PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+umask 022
+
+case $package in
+--uninstall) uninstall; exit ;;
+*://*)
+    downloads=$(mktemp -d)
+    trap 'rm -rf "$downloads"' EXIT
+    file=$downloads/$name
+    download "$package" "$file" || fail "could not download $name"
+    ;;
+*)
+    [ -f "$package" ] || fail "$package does not exist" "sh deploy/package.sh builds the packages"
+    file=$(realpath -s -- "$package")
+    ;;
+esac
+case $name in
+*.deb) install_deb "$file" ;;
+*) install_wheel "$file" ;;
+esac
+say "knarr is installed. Start a cluster with \`knarr init\`, or add this host to one with \`knarr join\`."

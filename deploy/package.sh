@@ -1,0 +1,66 @@
+#!/bin/sh
+# Builds the packages: an sdist, a manylinux wheel and a .deb for each architecture, and a standalone install.sh.
+# usage: sh deploy/package.sh [--arch amd64|arm64]... [--wheel FILE] [--out DIR]
+#   --arch A      build only for this architecture (default: both)
+#   --wheel FILE  compile nothing; build the .deb from this wheel
+#   --out DIR     where to write the packages (default: dist)
+set -eu
+caller=$PWD
+cd "$(dirname "$0")/.."
+. deploy/lib.sh
+
+absolute() { (cd "$caller" && realpath -m -- "$1"); }
+
+targets='' wheel='' out=$PWD/dist
+while [ $# -gt 0 ]; do
+    case $1 in
+    -h | --help) show_help deploy/package.sh ;;
+    --arch | --wheel | --out) [ -n "${2:-}" ] || usage_error deploy/package.sh "$1 needs a value" ;;
+    *) usage_error deploy/package.sh "unknown argument: $1" ;;
+    esac
+    case $1=$2 in
+    --arch=amd64 | --arch=x86_64) targets="$targets x86_64-unknown-linux-gnu" ;;
+    --arch=arm64 | --arch=aarch64) targets="$targets aarch64-unknown-linux-gnu" ;;
+    --arch=*) usage_error deploy/package.sh "--arch must be amd64 or arm64, not $2" ;;
+    --wheel=*) wheel=$(absolute "$2") ;;
+    --out=*) out=$(absolute "$2") ;;
+    esac
+    shift 2
+done
+[ -z "$wheel" ] || [ -z "$targets" ] || usage_error deploy/package.sh "--wheel and --arch cannot be combined"
+[ -z "$wheel" ] || [ -f "$wheel" ] || fail "$wheel does not exist"
+
+# need_target TARGET: Rust's standard library for it
+need_target() {
+    [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1" ||
+        fail "Rust's standard library for $1 is missing" "run \`rustup target add $1\`, or select the other architecture with --arch"
+}
+
+# standalone SCRIPT: prints it with the files that it sources in place
+standalone() { awk '/^\. deploy\// { while ((getline line <$2) > 0) print line; next } { print }' "$1"; }
+
+install_packages dpkg-deb=dpkg
+mkdir -p "$out"
+if [ -n "$wheel" ]; then
+    need_tools "$UV_REQUIREMENT"
+    python deploy/packaging/deb.py "$wheel" "$out"
+else
+    build_packages
+    need_rust
+    : "${targets:=x86_64-unknown-linux-gnu aarch64-unknown-linux-gnu}"
+    for target in $targets; do need_target "$target"; done
+    # zig compiles C and links for either architecture against glibc 2.28, whichever glibc this machine has.
+    need_tools "$UV_REQUIREMENT" "$MATURIN_REQUIREMENT" 'ziglang==0.15.2'
+    staging=$(mktemp -d)
+    trap 'rm -rf "$staging"' EXIT
+    maturin sdist --out "$out"
+    for target in $targets; do
+        say "building the wheel for $target"
+        maturin build --release --locked --zig --compatibility manylinux_2_28 --target "$target" --out "$staging"
+        python deploy/packaging/deb.py "$staging"/*.whl "$out"
+        mv "$staging"/*.whl "$out"
+    done
+fi
+standalone deploy/install.sh >"$out/install.sh"
+(cd "$out" && sha256sum knarr[-_][0-9]* install.sh >SHA256SUMS)
+say "the packages are in $out"
