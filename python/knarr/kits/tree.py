@@ -1,0 +1,187 @@
+"""Work on directory trees that an untrusted process may change at the same time, such as a pod's volumes.
+
+The directories above a tree's root are trusted. From the root downwards, names are opened relative to a descriptor and
+no symbolic link is followed. A tree of any depth needs three descriptors and no recursion. All functions block, and
+raise OSError.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import BinaryIO, NamedTuple
+
+_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_REPLACED = (FileNotFoundError, NotADirectoryError)
+
+
+class Entry(NamedTuple):
+    """parent: a descriptor of its directory, valid until the walk continues."""
+
+    parent: int
+    name: str
+    status: os.stat_result
+
+
+class _Level(NamedTuple):
+    """A directory that the walk is in, with the names that it has yet to visit."""
+
+    name: str
+    status: os.stat_result
+    pending: list[str]
+
+
+@contextmanager
+def opened(name: str | Path, parent: int | None = None, flags: int = os.O_PATH) -> Iterator[int]:
+    """A descriptor of the name itself, never of a link's target."""
+    descriptor = os.open(name, flags | os.O_NOFOLLOW, dir_fd=parent)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
+def descriptor_path(descriptor: int) -> str:
+    """A path of exactly the opened file, for system calls that reject an O_PATH descriptor."""
+    return f"/proc/self/fd/{descriptor}"
+
+
+@contextmanager
+def directory(root: Path, parts: Iterable[str] = (), create_mode: int | None = None, gid: int = -1) -> Iterator[int]:
+    """A descriptor of a directory below root. With create_mode, missing parts are created, in the group gid."""
+    current = os.open(root, _DIRECTORY)
+    try:
+        for part in parts:
+            if part == ".." or "/" in part:
+                raise OSError(errno.EINVAL, "not a name in a directory", part)
+            try:
+                current = _move(current, part)
+            except FileNotFoundError:
+                if create_mode is None:
+                    raise
+                with suppress(FileExistsError):  # two pods may share a volume
+                    os.mkdir(part, create_mode, dir_fd=current)
+                current = _move(current, part)
+                os.fchown(current, -1, gid)
+                os.fchmod(current, create_mode)
+        yield current
+    finally:
+        os.close(current)
+
+
+def make_directories(root: Path, parts: Iterable[str], mode: int, gid: int = -1) -> None:
+    """Like `mkdir -p` below root, whatever the umask is."""
+    with directory(root, parts, mode, gid):
+        pass
+
+
+def open_file(name: str | Path, parent: int | None = None) -> BinaryIO:
+    """Open a regular file for reading. It never opens a FIFO or device, and does not wait for a lease."""
+    with opened(name, parent) as descriptor:
+        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            raise OSError(errno.EINVAL, "not a regular file", str(name))
+        return open(os.open(descriptor_path(descriptor), os.O_RDONLY | os.O_NONBLOCK), "rb")
+
+
+def create_file(name: str | Path, data: bytes, mode: int, parent: int | None = None, uid: int = -1) -> None:
+    """Create a file with exactly this mode. Raises FileExistsError if anything has the name."""
+    with open(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=parent), "wb") as file:
+        file.write(data)
+        os.fchown(file.fileno(), uid, -1)
+        os.fchmod(file.fileno(), mode)
+
+
+def walk(root: Path, enter: Callable[[Entry], bool] = lambda _: True) -> Iterator[Entry]:
+    """Everything below root, each directory after its contents. Entries that move meanwhile may be left out.
+
+    enter: whether to visit a directory. If not, the directory itself is left out too.
+    """
+    current = os.open(root, _DIRECTORY)
+    try:
+        levels = [_Level("", os.fstat(current), os.listdir(current))]
+        while levels[-1].pending or len(levels) > 1:
+            if not levels[-1].pending:
+                finished, depth = levels.pop(), len(levels)
+                current = _ascend(root, current, levels)
+                if len(levels) == depth:
+                    yield Entry(current, finished.name, finished.status)
+                continue
+            name = levels[-1].pending.pop()
+            try:
+                entry = Entry(current, name, os.lstat(name, dir_fd=current))
+                if not stat.S_ISDIR(entry.status.st_mode):
+                    yield entry
+                    continue
+                if not enter(entry):
+                    continue
+                current = _move(current, name)
+            except _REPLACED:
+                continue
+            levels.append(_Level(name, os.fstat(current), os.listdir(current)))
+    finally:
+        os.close(current)
+
+
+def _move(current: int, name: str) -> int:
+    """Open a directory in `current`, and close `current` if that succeeds."""
+    inner = os.open(name, _DIRECTORY, dir_fd=current)
+    os.close(current)
+    return inner
+
+
+def _ascend(root: Path, current: int, levels: list[_Level]) -> int:
+    """Exchange `current` for a descriptor of the last level. If `current` was moved, its `..` is another directory and
+    would in the end lead above the root. Then start from the root again, and drop the levels that are gone."""
+    with suppress(*_REPLACED), opened("..", current, _DIRECTORY) as parent:
+        if os.path.samestat(os.fstat(parent), levels[-1].status):
+            return os.dup2(parent, current, inheritable=False)
+    with opened(root, flags=_DIRECTORY) as top:
+        os.dup2(top, current, inheritable=False)
+    for depth in range(1, len(levels)):
+        try:
+            with opened(levels[depth].name, current, _DIRECTORY) as inner:
+                os.dup2(inner, current, inheritable=False)
+        except _REPLACED:
+            del levels[depth:]
+            break
+    return current
+
+
+def disk_usage(root: Path) -> int:
+    """The bytes that a directory's contents use on its file system, like `du -x`; 0 if it does not exist."""
+    total, linked = 0, set[int]()
+    with suppress(*_REPLACED):
+        device = root.lstat().st_dev
+        for _, _, status in walk(root, lambda entry: entry.status.st_dev == device):
+            if status.st_ino not in linked:
+                total += status.st_blocks * 512
+            if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
+                linked.add(status.st_ino)
+    return total
+
+
+def remove(root: Path) -> None:
+    """Remove a tree, file or link, if it exists. It fails at a mount point below root, and leaves its contents."""
+    with suppress(FileNotFoundError):
+        if not stat.S_ISDIR(root.lstat().st_mode):
+            root.unlink()
+            return
+        for parent, name, status in walk(root, lambda entry: not _remove_if_empty(entry)):
+            with suppress(FileNotFoundError):
+                (os.rmdir if stat.S_ISDIR(status.st_mode) else os.unlink)(name, dir_fd=parent)
+        root.rmdir()
+
+
+def _remove_if_empty(entry: Entry) -> bool:
+    """rmdir fails with EBUSY at every mount point. Device numbers would not reveal a bind mount."""
+    try:
+        os.rmdir(entry.name, dir_fd=entry.parent)
+    except OSError as error:
+        if error.errno not in (errno.ENOTEMPTY, errno.EEXIST):
+            raise
+        return False
+    return True
