@@ -3,17 +3,21 @@ termination message."""
 
 from __future__ import annotations
 
-import asyncio
 import os
-import shutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from knarr.kits import tree
+
+from . import isolation
 from .env import ConfigError
 from .images import ImageError, Images, Tell
 from .podspec import (
+    CONTAINER_NAME,
+    POD_UID,
     TERMINATION_PATH,
     TERMINATION_POLICY,
     NodeFacts,
@@ -24,7 +28,7 @@ from .podspec import (
     sandbox_spec,
     termination_file,
 )
-from .runtime import Container, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from .runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from .volumes import PodVolumes
 
 MESSAGE_BYTES_MAX = 4096
@@ -62,7 +66,8 @@ class ContainerStarter:
         pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
 
     def remove_logs(self, pod: Mapping[str, Any], facts: NodeFacts) -> None:
-        shutil.rmtree(log_dir(facts, pod), ignore_errors=True)
+        with suppress(OSError):
+            tree.remove(log_dir(facts, pod))
 
     async def start(
         self,
@@ -88,12 +93,15 @@ class ContainerStarter:
             tell("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
         try:
-            if facts.real:
-                (log_dir(facts, pod) / name).mkdir(parents=True, exist_ok=True)
             mounts = await self._mounts(pod, container, sandbox, attempt, facts)
             spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, namespaces=replace(spec.namespaces, target=target))
-        except (ConfigError, OSError) as error:
+            if facts.real:
+                support = await isolation.probe(self._runtime, container)
+                spec = isolation.enforce(pod, container, spec, support)
+                if spec.security.selinux is not None and not support.runtime_selinux:
+                    tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
+        except (ConfigError, OSError, RuntimeCallError) as error:
             tell("Warning", "Failed", f"Error: {error}")
             raise StartFailed("CreateContainerConfigError", str(error)) from None
         try:
@@ -110,40 +118,55 @@ class ContainerStarter:
         tell("Normal", "Started", f"Started container {name}")
         return await self._runtime.container(container_id)
 
-    async def _create(self, sandbox_id: str, spec: Any, box: Any) -> str:
+    async def _create(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec) -> str:
         """If an earlier call succeeded but its response was lost, the name is taken: remove that container, once."""
         try:
             return await self._runtime.create_container(sandbox_id, spec, box)
         except RuntimeCallError as error:
             if "is reserved for" not in str(error):
                 raise
-            stale = str(error).split("is reserved for", 1)[1].strip(' ":')[:64]
-            await self._runtime.remove_container(stale)
+            # The text may quote the pod's spec, so an id in it proves nothing.
+            own = await self._runtime.containers({POD_UID: box.uid, CONTAINER_NAME: spec.name})
+            stale = next((container for container in own if container.attempt == spec.attempt), None)
+            if stale is None:
+                raise
+            await self._runtime.remove_container(stale.id)
             return await self._runtime.create_container(sandbox_id, spec, box)
 
     async def _mounts(
         self, pod: Mapping[str, Any], container: Mapping[str, Any], sandbox: Sandbox, attempt: int, facts: NodeFacts
     ) -> tuple[Mount, ...]:
-        made = list(self._volumes.container_mounts(container, facts.sources))
         if not facts.real:
-            return tuple(made)
-        taken = {m.container_path.rstrip("/") for m in made}
-        if HOSTS not in taken:
-            path = pod_dir(facts, pod) / "etc-hosts"
-            host_file = await asyncio.to_thread(_read, Path(HOSTS)) if pod["spec"].get("hostNetwork") else ""
-            text = hosts_file(pod, sandbox.ips, facts.cluster_domain, host_file)
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(text)
-            path.chmod(0o644)
-            made.append(Mount(HOSTS, str(path)))
-        message_path = container.get("terminationMessagePath") or "/dev/termination-log"
-        file = termination_file(facts, pod, container["name"], attempt)
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.touch()
-        # Readable by every user, because it is a file of a single container.
-        file.chmod(0o666)
-        made.append(Mount(message_path, str(file)))
-        return tuple(made)
+            return self._volumes.container_mounts(container, facts.sources)
+
+        def prepare() -> tuple[Mount, ...]:
+            (log_dir(facts, pod) / container["name"]).mkdir(parents=True, exist_ok=True)
+            files = [_termination_mount(pod, container, attempt, facts)]
+            if all("/" + mount["mountPath"].strip("/") != HOSTS for mount in container.get("volumeMounts") or ()):
+                files.insert(0, _hosts_mount(pod, sandbox, facts))
+            return self._volumes.container_mounts(container, facts.sources, files)
+
+        return await self._volumes.disk.run(prepare)
+
+
+def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:
+    path = pod_dir(facts, pod) / "etc-hosts"
+    host_file = _read(Path(HOSTS)) if pod["spec"].get("hostNetwork") else ""
+    # Written in place, because the pod's running containers have mounted this file.
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o644), "wb") as file:
+        file.write(hosts_file(pod, sandbox.ips, facts.cluster_domain, host_file).encode())
+        file.truncate()
+        os.fchmod(file.fileno(), 0o644)
+    return Mount(HOSTS, str(path), selinux_relabel=True)
+
+
+def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], attempt: int, facts: NodeFacts) -> Mount:
+    path = termination_file(facts, pod, container["name"], attempt)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    tree.remove(path)
+    # Writable by every user, because it is a file of a single container.
+    tree.create_file(path, b"", 0o666)
+    return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
 
 
 def _read(path: Path) -> str:
@@ -160,7 +183,7 @@ def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Contai
         return ""
     file = termination_file(facts, pod, container.name, container.attempt)
     try:
-        with file.open("rb") as opened:
+        with tree.open_file(file) as opened:
             opened.seek(max(opened.seek(0, os.SEEK_END) - MESSAGE_BYTES_MAX, 0))
             data = opened.read(MESSAGE_BYTES_MAX)
     except OSError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import re
 from pathlib import Path
@@ -25,6 +26,16 @@ def mount(source: str, target: str, kind: str = "", flags: int = 0, data: str = 
         raise OSError(number, os.strerror(number), target)
 
 
+def mount_tmpfs(target: Path, *options: str) -> None:
+    """Mount a tmpfs that is never swapped out, if the kernel can do that (since Linux 6.4). Raises OSError."""
+    try:
+        mount("tmpfs", str(target), "tmpfs", data=",".join((*options, "noswap")))
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        mount("tmpfs", str(target), "tmpfs", data=",".join(options))
+
+
 def unmount(target: str) -> None:
     """Lazy unmount: a busy mount disappears from the tree now, and is freed when its last user has gone. Raises
     OSError."""
@@ -37,8 +48,9 @@ def mount_points(below: Path) -> list[str]:
     """The mount points at or below a folder, deepest first."""
     prefix = str(below.resolve())
     found = []
-    for line in Path("/proc/self/mountinfo").read_text().splitlines():
-        point = _OCTAL.sub(lambda m: chr(int(m.group(1), 8)), line.split()[4])
+    # Pods choose some of these names. They may have any bytes; the kernel escapes only its own separators.
+    for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]:
+        point = _OCTAL.sub(lambda m: chr(int(m.group(1), 8)), os.fsdecode(line.split(b" ")[4]))
         if point == prefix or point.startswith(prefix.rstrip("/") + "/"):
             found.append(point)
     return found[::-1] if found == sorted(found) else sorted(found, key=len, reverse=True)

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from .env import ConfigError
-from .runtime import Image, Namespaces, Security
+from .runtime import Image, Namespaces, Security, SELinuxLabel
 
 MASKED_PATHS = (
     "/proc/asound",
@@ -23,6 +23,7 @@ MASKED_PATHS = (
     "/sys/devices/virtual/powercap",
 )
 READONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
+APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/"
 
 
 def namespaces(pod: Mapping[str, Any]) -> Namespaces:
@@ -41,6 +42,27 @@ def seccomp(profile: Mapping[str, Any] | None) -> str:
     if kind == "Localhost":
         return f"Localhost:/var/lib/kubelet/seccomp/{(profile or {}).get('localhostProfile', '')}"
     return str(kind)
+
+
+def apparmor(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
+    """The container's own profile, else that of its annotation, else the pod's; "" leaves it to the runtime."""
+    annotation = (pod["metadata"].get("annotations") or {}).get(APPARMOR_ANNOTATION + container["name"], "")
+    if annotation.startswith("localhost/"):
+        annotated = f"Localhost:{annotation.removeprefix('localhost/')}"
+    else:
+        annotated = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}.get(annotation, "")
+    return _apparmor_field(container) or annotated or _apparmor_field(pod["spec"])
+
+
+def _apparmor_field(spec: Mapping[str, Any]) -> str:
+    profile = (spec.get("securityContext") or {}).get("appArmorProfile") or {}
+    kind: str = profile.get("type", "")
+    return f"Localhost:{profile.get('localhostProfile', '')}" if kind == "Localhost" else kind
+
+
+def _selinux(options: Mapping[str, str] | None) -> SELinuxLabel | None:
+    parts = [(options or {}).get(part, "") for part in ("user", "role", "type", "level")]
+    return SELinuxLabel(*parts) if any(parts) else None
 
 
 def _groups(pod: Mapping[str, Any]) -> tuple[int, ...]:
@@ -62,6 +84,7 @@ def sandbox_security(pod: Mapping[str, Any]) -> Security:
         supplemental_groups=_groups(pod),
         privileged=any((c.get("securityContext") or {}).get("privileged") for c in every),
         seccomp="RuntimeDefault",
+        selinux=_selinux(context.get("seLinuxOptions")),
     )
 
 
@@ -77,7 +100,9 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
     user = pick("runAsUser")
     username = ""
     if user is None and image is not None:
-        user, username = image.uid, image.username if image.uid is None else ""
+        username = image.username if image.uid is None else ""
+        # An image without a user runs as root. The CRI does not accept a group without a user.
+        user = None if username else image.uid or 0
     check_non_root(pod, container, pick("runAsNonRoot"), pick("runAsUser"), image)
     capabilities = own.get("capabilities") or {}
     unmasked = privileged or own.get("procMount") == "Unmasked"
@@ -93,6 +118,8 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
         add_capabilities=tuple(capabilities.get("add") or ()),
         drop_capabilities=tuple(capabilities.get("drop") or ()),
         seccomp="Unconfined" if privileged else seccomp(pick("seccompProfile")),
+        apparmor=apparmor(pod, container),
+        selinux=_selinux(pick("seLinuxOptions")),
         masked_paths=() if unmasked else MASKED_PATHS,
         readonly_paths=() if unmasked else READONLY_PATHS,
     )

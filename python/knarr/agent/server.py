@@ -17,12 +17,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol
+
+from knarr.kits import tree
 
 from . import figures
 from .cgroups import Cgroups
@@ -90,6 +91,7 @@ class Handlers:
         self._volumes_dir = volumes_dir
         self._started = time.time()
         self.cgroups: Cgroups | None = None
+        self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
 
     async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
@@ -142,8 +144,7 @@ class Handlers:
         folder = self._volumes_dir / name
         if folder.parent != self._volumes_dir or name in (".", ".."):
             raise ValueError(f"not a volume name: {name}")
-        if folder.exists():
-            await asyncio.to_thread(shutil.rmtree, folder)
+        await asyncio.to_thread(tree.remove, folder)
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 
     def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:

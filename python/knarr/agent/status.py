@@ -6,10 +6,12 @@ pkg/kubelet/status/generate.go (conditions).
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from .isolation import RECURSIVE_MOUNTS
 from .observed import Observed, deleting, timestamp
 from .podspec import RESTART_COUNT
 from .resources import is_sidecar, qos_class
@@ -123,7 +125,8 @@ def container_status(
         status["state"] = {"waiting": {"reason": failure.reason, "message": failure.message}}
     _readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
-        status["volumeMounts"] = [_mount_status(m) for m in mounts]
+        recursive = json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else []
+        status["volumeMounts"] = [_mount_status(m, m["mountPath"] in recursive) for m in mounts]
     resources = container.get("resources") or {}
     if resources or any(c.get("resources") for c in spec["containers"]):
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
@@ -133,10 +136,10 @@ def container_status(
     return status
 
 
-def _mount_status(mount: Mapping[str, Any]) -> dict[str, Any]:
+def _mount_status(mount: Mapping[str, Any], recursive: bool) -> dict[str, Any]:
     status: dict[str, Any] = {"name": mount["name"], "mountPath": mount["mountPath"]}
     if mount.get("readOnly"):
-        status |= {"readOnly": True, "recursiveReadOnly": "Disabled"}
+        status |= {"readOnly": True, "recursiveReadOnly": "Enabled" if recursive else "Disabled"}
     return status
 
 

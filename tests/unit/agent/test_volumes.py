@@ -5,9 +5,13 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import copy
 import dataclasses
+import errno
 import os
 import stat
+import subprocess
+import threading
 from pathlib import Path
 from typing import Any
 
@@ -305,3 +309,105 @@ def test_a_hollow_pod_takes_any_volume_but_waits_for_its_claims(
     _, errors = setup(dataclasses.replace(made, files=False))
     assert errors == {"free": "PVC ns/free: it is not bound, or it is being deleted"}
     assert list(tmp_path.iterdir()) == []
+
+
+CONFIG = {"name": "v", "configMap": {"name": "m", "items": [{"key": "a", "path": "a"}, {"key": "b", "path": "d/b"}]}}
+CONFIG_PATH = "u/volumes/kubernetes.io~configmap/v"
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        ": > a",
+        "rm a d",
+        "rm -r ..2*",
+        "rm ..data; mkdir ..data ..data_tmp",
+        "rm ..data/a; mkfifo ..data/a",
+        "cp -rL ..data ../copy; ln -sfn ../copy ..data",
+        "cp -rL ..data ../copy; ln -s ../copy ..x; ln -sfn ..x ..data",
+    ],
+)
+def test_a_damaged_api_volume_is_repaired(tmp_path: Path, damage: str) -> None:
+    made, path = context(tmp_path, SOURCES, CONFIG), tmp_path / CONFIG_PATH
+    setup(made)
+    subprocess.run(["sh", "-ec", damage], cwd=path, check=True)
+    assert setup(made)[1] == {}
+    assert tree(path) == {"a": (b"1", 0o644), "d/b": (b"2", 0o644)}
+    assert (path / "..data").resolve().parent == path
+
+
+def test_a_half_created_empty_dir_is_completed(tmp_path: Path) -> None:
+    path = tmp_path / "u/volumes/kubernetes.io~empty-dir/e"
+    path.mkdir(mode=0o700, parents=True)
+    setup(context(tmp_path, SOURCES, {"name": "e", "emptyDir": {}}))
+    assert stat.S_IMODE(path.stat().st_mode) == 0o777
+
+
+@pytest.mark.parametrize(("supported", "options"), [(True, "mode=0755,noswap"), (False, "mode=0755")])
+def test_secrets_are_not_swapped_where_the_kernel_allows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, supported: bool, options: str
+) -> None:
+    mounted = []
+
+    def mount(*_: str, data: str) -> None:
+        if "noswap" in data and not supported:
+            raise OSError(errno.EINVAL, "Invalid argument")
+        mounted.append(data)
+
+    monkeypatch.setattr("knarr.agent.mounts.mount", mount)
+    setup(dataclasses.replace(context(tmp_path, SOURCES, {"name": "v", "secret": {"secretName": "s"}}), mounts=True))
+    assert mounted == [options]
+
+
+def test_api_volumes_are_read_only_and_keep_their_mount_points(tmp_path: Path) -> None:
+    inner = [{"name": "e", "mountPath": path} for path in ("/conf/d/tmp/", "/conf/d/tmp/deeper", "/config")]
+    file = {"name": "v", "mountPath": "/conf/d/file", "subPath": "a"}
+    container = {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/conf"}, file, *inner]}
+    sources, path = copy.deepcopy(SOURCES), tmp_path / CONFIG_PATH
+    made = context(tmp_path, sources, CONFIG, {"name": "e", "emptyDir": {}}, containers=[container])
+    volumes, _ = setup(made)
+    assert [mount.readonly for mount in volumes.container_mounts(container, sources)] == [True] * 2 + [False] * 3
+    sources.config_maps["m"]["data"]["b"] = "new"
+    assert setup(made)[1] == {}
+    assert (path / "d/b").read_text() == "new"
+    assert (path / "d/file").is_file() and os.listdir(path / "d/tmp") == []
+
+
+@pytest.mark.parametrize(
+    ("policy", "started", "mode"), [("Always", False, 0o660), ("Always", True, 0o600), ("OnRootMismatch", False, 0o600)]
+)
+def test_fs_group_is_applied_once_per_pod_and_follows_no_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, policy: str, started: bool, mode: int
+) -> None:
+    path, outside = tmp_path / "own/pvc-1", tmp_path / "outside"
+    monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(path)}})
+    security = {"fsGroup": os.getgid(), "fsGroupChangePolicy": policy}
+    made = context(
+        tmp_path, SOURCES, {"name": "v", "persistentVolumeClaim": {"claimName": "c"}}, securityContext=security
+    )
+    setup(made)
+    for file in (path / "key", outside):
+        file.touch(0o600)
+    (path / "link").symlink_to(outside)
+    if started:
+        (tmp_path / "u/containers").mkdir(parents=True)
+    assert setup(made)[1] == {}
+    assert [stat.S_IMODE(file.stat().st_mode) for file in (path / "key", outside)] == [mode, 0o600]
+
+
+def test_a_subpath_with_a_loop_of_links_is_rejected(tmp_path: Path) -> None:
+    (tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(VolumeError, match="too many levels"):
+        subpath.resolve(tmp_path, "loop")
+
+
+async def test_teardown_waits_for_work_whose_caller_was_cancelled(tmp_path: Path) -> None:
+    volumes, proceed = PodVolumes(context(tmp_path, SOURCES)), threading.Event()
+    late = asyncio.create_task(volumes.disk.run(lambda: proceed.wait(60) and (tmp_path / "u").mkdir()))
+    await asyncio.sleep(0)
+    late.cancel()
+    removal = asyncio.create_task(volumes.teardown())
+    done, _ = await asyncio.wait([removal], timeout=0.05)
+    proceed.set()
+    await removal
+    assert not done and not (tmp_path / "u").exists()

@@ -8,24 +8,25 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
-import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
+
+from knarr.kits.tree import disk_usage, remove
 
 from .. import mounts
 from ..env import ConfigError, Sources
 from ..podspec import subpath as wanted_subpath
 from ..runtime import Mount
-from . import subpath
+from . import nested, subpath
 from .base import Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
+from .disk_queue import DiskQueue
 from .empty_dir import EmptyDir
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
 
-__all__ = ["Context", "File", "PodVolumes", "Token", "TokenSource", "VolumeError"]
+__all__ = ["Context", "File", "PodVolumes", "Token", "TokenSource", "VolumeError", "disk_usage", "teardown"]
 
 
 def make(volume: Mapping[str, Any], context: Context) -> Volume:
@@ -48,16 +49,20 @@ def make(volume: Mapping[str, Any], context: Context) -> Volume:
 
 
 class PodVolumes:
-    """All volumes of a pod. `update` replaces the pod in the context when it changes (for example its labels)."""
+    """All volumes of a pod. `update` replaces the pod in the context when it changes (for example its labels).
+    disk: runs everything that changes the pod's directory."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._volumes: dict[str, Volume] = {}
+        self.disk = DiskQueue()
 
     def update(self, context: Context) -> None:
         """Set a new revision of the same pod. The next setup checks the volumes again."""
         self._context = context
-        self._volumes = {}
+        for volume in context.pod["spec"].get("volumes") or ():
+            if isinstance(self._volumes.get(volume["name"]), FilesVolume):
+                self._volumes[volume["name"]] = make(volume, context)
 
     async def setup(self) -> dict[str, str]:
         """Create or refresh all volumes concurrently. Returns error messages by volume name; empty if all are ready."""
@@ -68,13 +73,20 @@ class PodVolumes:
             try:
                 if name not in self._volumes:
                     self._volumes[name] = make(volume, self._context)
-                await self._volumes[name].setup()
-            except (VolumeError, OSError) as error:
+                made = self._volumes[name]
+                await made.fetch()
+                if self._context.files:
+                    await self.disk.run(made.setup)
+            except (VolumeError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 return str(error)
             return None
 
         results = await asyncio.gather(*(one(volume) for volume in spec))
         return {v["name"]: error for v, error in zip(spec, results, strict=True) if error is not None}
+
+    async def teardown(self) -> None:
+        """Unmount and remove the pod's directory, after the work that has begun there. Raises OSError."""
+        await self.disk.run(lambda: teardown(self._context.pod_dir, self._context.mounts))
 
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
@@ -91,11 +103,12 @@ class PodVolumes:
     def limited(self) -> bool:
         return any(v.usage_limit() is not None for v in self._volumes.values())
 
-    def container_mounts(self, container: Mapping[str, Any], sources: Sources) -> tuple[Mount, ...]:
-        """The volume mounts of a container. Raises ConfigError."""
+    def container_mounts(
+        self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
+    ) -> tuple[Mount, ...]:
+        """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
+        Blocks. Raises ConfigError."""
         made = []
-        volumes = self._context.pod["spec"].get("volumes") or ()
-        read_only = {v["name"] for v in volumes if (v.get("persistentVolumeClaim") or {}).get("readOnly")}
         for index, mount in enumerate(container.get("volumeMounts") or ()):
             volume = self._volumes.get(mount["name"])
             if volume is None:
@@ -114,11 +127,23 @@ class PodVolumes:
                 Mount(
                     container_path=path if path.startswith("/") else "/" + path,
                     host_path=str(host),
-                    readonly=bool(mount.get("readOnly")) or mount["name"] in read_only,
+                    readonly=bool(mount.get("readOnly")) or volume.read_only,
                     propagation=mount.get("mountPropagation") or "None",
+                    selinux_relabel=volume.managed,
                 )
             )
+        made += others
+        if self._context.files:
+            self._create_mount_points(container, made)
         return tuple(made)
+
+    def _create_mount_points(self, container: Mapping[str, Any], made: Sequence[Mount]) -> None:
+        for mount, outer in zip(container.get("volumeMounts") or (), made, strict=False):
+            if isinstance(self._volumes[mount["name"]], FilesVolume):
+                try:
+                    nested.create_mount_points(outer, made)
+                except (VolumeError, OSError) as error:
+                    raise ConfigError(f'cannot create a mount point in volume "{mount["name"]}": {error}') from None
 
 
 def teardown(pod_dir: Path, may_mount: bool = True) -> None:
@@ -127,19 +152,4 @@ def teardown(pod_dir: Path, may_mount: bool = True) -> None:
         return
     if may_mount:
         mounts.unmount_below(pod_dir)
-    shutil.rmtree(pod_dir)
-
-
-def disk_usage(folder: Path) -> int:
-    """The disk usage of a tree, like du. Files that disappear meanwhile are ignored."""
-    total, pending = 0, [str(folder)]
-    while pending:
-        try:
-            with os.scandir(pending.pop()) as entries:
-                for entry in entries:
-                    total += entry.stat(follow_symlinks=False).st_blocks * 512
-                    if entry.is_dir(follow_symlinks=False):
-                        pending.append(entry.path)
-        except FileNotFoundError:
-            continue
-    return total
+    remove(pod_dir)

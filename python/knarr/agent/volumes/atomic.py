@@ -4,29 +4,35 @@
     VOLUME/..data -> ..2026_11_23_20_15_00.123456789   replaced by rename(2): the moment of change
     VOLUME/key -> ..data/key                       what containers open
 
-This is Kubernetes' layout (pkg/volume/util/atomic_writer.go), because programs watch `..data`.
+This is Kubernetes' layout (pkg/volume/util/atomic_writer.go), because programs watch `..data`. Nothing that is found
+in the volume is trusted: a power cut may have left half of it, and a privileged container can write there.
 """
 
 from __future__ import annotations
 
 import os
-import shutil
 import stat
 import time
-from collections.abc import Callable, Mapping
-from pathlib import Path
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+from knarr.kits import tree
 
 from .base import File, VolumeError
 
 DATA = "..data"
 NAME_BYTES_MAX = 255
+DIRECTORY_MODE = 0o755
+MOUNT_POINT_MODE = 0o1000
+"""Marks a file that exists only to be mounted on. No key can have the sticky bit."""
 
 
 def check_paths(payload: Mapping[str, File]) -> None:
     """Raises VolumeError for a path that leaves the volume or conflicts with the names used here."""
     for path in payload:
-        parts = path.split("/")
-        if path.startswith("/") or ".." in parts or not path or path.startswith(".."):
+        parts = PurePosixPath(path).parts
+        if path.startswith("/") or ".." in parts or not parts or parts[0].startswith("..") or "\0" in path:
             raise VolumeError(f"invalid path: {path!r} must be relative and not contain '..'")
         if any(len(os.fsencode(part)) > NAME_BYTES_MAX for part in parts):
             raise VolumeError(f"invalid path: {path!r} has a part longer than {NAME_BYTES_MAX} bytes")
@@ -39,62 +45,85 @@ def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], N
     Returns whether anything changed. Raises VolumeError, OSError.
     """
     check_paths(payload)
-    old = _current(folder)
-    if old is not None and _same(old, payload):
+    files = {PurePosixPath(path): file for path, file in payload.items()}
+    version = _current(folder)
+    changed = not version or not _same(folder / version, files)
+    if changed:
+        version = _publish(folder, files, prepare)
+    _link(folder, files)
+    for name in os.listdir(folder):
+        if name.startswith("..") and name not in (DATA, version):
+            tree.remove(folder / name)
+    return changed
+
+
+def _current(folder: Path) -> str:
+    """The name of the visible version, or "" if `..data` is not a link to one."""
+    try:
+        name = os.readlink(folder / DATA)
+    except OSError:
+        return ""
+    return name if name.startswith("..") and name != ".." and "/" not in name else ""
+
+
+def _same(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
+    try:
+        for path, file in files.items():
+            with tree.directory(version, path.parent.parts) as parent, tree.open_file(path.name, parent) as found:
+                # An fsGroup may have added bits, so only check that the requested ones are set.
+                if os.fstat(found.fileno()).st_mode & file.mode != file.mode:
+                    return False
+                if found.read(len(file.data) + 1) != file.data:
+                    return False
+        modes = (entry.status.st_mode for entry in tree.walk(version))
+        return sum(not stat.S_ISDIR(mode) and not mode & MOUNT_POINT_MODE for mode in modes) == len(files)
+    except OSError:
         return False
-    stamp = time.time_ns()
-    moment = time.strftime("%Y_%m_%d_%H_%M_%S", time.gmtime(stamp // 1_000_000_000))
-    version = folder / f"..{moment}.{stamp % 1_000_000_000:09d}"
-    version.mkdir(mode=0o755)
-    version.chmod(0o755)
+
+
+def _publish(folder: Path, files: Mapping[PurePosixPath, File], prepare: Callable[[Path], None]) -> str:
+    """Write a new version and point `..data` to it. Returns its name."""
+    seconds, nanoseconds = divmod(time.time_ns(), 1_000_000_000)
+    name = f"..{time.strftime('%Y_%m_%d_%H_%M_%S', time.gmtime(seconds))}.{nanoseconds:09d}"
+    version, link = folder / name, folder / "..data_tmp"
     try:
-        for path, file in payload.items():
-            target = version / path
-            if "/" in path:
-                target.parent.mkdir(parents=True, exist_ok=True)
-            target.write_bytes(file.data)
-            # Set the mode explicitly, because the umask changes that of a new file.
-            target.chmod(file.mode)
-            if file.uid is not None:
-                os.chown(target, file.uid, -1)
+        tree.make_directories(folder, [name], DIRECTORY_MODE)
+        for path, file in files.items():
+            with tree.directory(version, path.parent.parts, DIRECTORY_MODE) as parent:
+                tree.create_file(path.name, file.data, file.mode, parent, -1 if file.uid is None else file.uid)
         prepare(version)
-        fresh = folder / "..data_tmp"
-        fresh.unlink(missing_ok=True)
-        fresh.symlink_to(version.name)
-        fresh.replace(folder / DATA)
+        tree.remove(link)
+        link.symlink_to(name)
+        if not (folder / DATA).is_symlink():
+            tree.remove(folder / DATA)
+        link.replace(folder / DATA)
     except BaseException:
-        shutil.rmtree(version, ignore_errors=True)
+        with suppress(OSError):
+            tree.remove(version)
         raise
-    wanted = {path.split("/", 1)[0] for path in payload}
-    for name in wanted:
-        link = folder / name
-        if not link.is_symlink():
-            link.symlink_to(f"{DATA}/{name}")
-    for entry in os.listdir(folder):
-        if not entry.startswith("..") and entry not in wanted:
-            (folder / entry).unlink()
-        elif entry.startswith("..") and entry not in (DATA, version.name):
-            shutil.rmtree(folder / entry, ignore_errors=True)
-    return True
+    return name
 
 
-def _current(folder: Path) -> Path | None:
-    try:
-        return folder / os.readlink(folder / DATA)
-    except FileNotFoundError:
-        return None
+def _link(folder: Path, paths: Iterable[PurePosixPath]) -> None:
+    """Create the links that containers open, and remove all others. Directories and files stay, because other volumes
+    are mounted there."""
+    links = {_link_path(folder, path) for path in paths}
+    targets = {link: "../" * (len(link.parts) - 1) + f"{DATA}/{link}" for link in links}
+    desired = {(link.name, target) for link, target in targets.items()}
+    for parent, name, status in tree.walk(folder):
+        if stat.S_ISLNK(status.st_mode) and name != DATA and (name, os.readlink(name, dir_fd=parent)) not in desired:
+            os.unlink(name, dir_fd=parent)
+    for link, target in targets.items():
+        with tree.directory(folder, link.parent.parts) as parent, suppress(FileExistsError):
+            os.symlink(target, link.name, dir_fd=parent)
 
 
-def _same(version: Path, payload: Mapping[str, File]) -> bool:
-    found: set[str] = set()
-    for base, _, files in os.walk(version):
-        for name in files:
-            path = Path(base) / name
-            file = payload.get(str(path.relative_to(version)))
-            if file is None or path.read_bytes() != file.data:
-                return False
-            # An fsGroup may have added bits, so only check that the requested ones are set.
-            if stat.S_IMODE(path.stat().st_mode) & file.mode != file.mode:
-                return False
-            found.add(str(path.relative_to(version)))
-    return found == set(payload)
+def _link_path(folder: Path, path: PurePosixPath) -> PurePosixPath:
+    """The shortest beginning of a file's path that is not a real directory in the volume."""
+    for length in range(1, len(path.parts)):
+        try:
+            with tree.directory(folder, path.parts[:length]):
+                continue
+        except (FileNotFoundError, NotADirectoryError):
+            return PurePosixPath(*path.parts[:length])
+    return path

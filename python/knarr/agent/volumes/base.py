@@ -1,9 +1,7 @@
-"""The common parts of all volumes: the interface, the errors, and ownership by fsGroup."""
+"""The common parts of all volumes: the interface, its inputs and the errors."""
 
 from __future__ import annotations
 
-import os
-import stat
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -57,18 +55,29 @@ class Context:
         value = (self.pod["spec"].get("securityContext") or {}).get("fsGroup")
         return None if value is None else int(value)
 
+    def has_started(self) -> bool:
+        """Whether a container has been prepared, so the volumes were complete once and now belong to the pod."""
+        return (self.pod_dir / "containers").exists()
+
     def directory(self, plugin: str, volume: str) -> Path:
         """This is kubelet's layout, because other tools look for volumes there."""
         return self.pod_dir / "volumes" / f"kubernetes.io~{plugin}" / volume
 
 
 class Volume(Protocol):
-    """One volume of one pod. Containers mount `path`."""
+    """One volume of one pod. Containers mount `path`. read_only: whatever the mount says. managed: its files may get
+    the pod's SELinux label."""
 
     path: Path
+    read_only: bool
+    managed: bool
 
-    async def setup(self) -> None:
-        """Create or update it; repeating it changes nothing. Raises VolumeError or OSError."""
+    async def fetch(self) -> None:
+        """Get what `setup` needs from the API. Raises VolumeError."""
+        ...
+
+    def setup(self) -> None:
+        """Create, update or repair it; repeating it changes nothing. Blocks. Raises VolumeError or OSError."""
         ...
 
     def renew_at(self) -> float:
@@ -78,28 +87,6 @@ class Volume(Protocol):
     def usage_limit(self) -> int | None:
         """The size limit on disk in bytes; None: unlimited, or enforced by the kernel."""
         ...
-
-
-def own(path: Path, gid: int | None, read_only: bool) -> None:
-    """Give a tree to the fsGroup: read (and write) permission for the group, and set-group-id and search on folders.
-    Like SetVolumeOwnership."""
-    if gid is None:
-        return
-    for base, _, files in os.walk(path):
-        _own_one(Path(base), gid, read_only)
-        for name in files:
-            _own_one(Path(base) / name, gid, read_only)
-
-
-def _own_one(path: Path, gid: int, read_only: bool) -> None:
-    found = path.lstat()
-    os.lchown(path, -1, gid)
-    if stat.S_ISLNK(found.st_mode):
-        return
-    mask = 0o440 if read_only else 0o660
-    if stat.S_ISDIR(found.st_mode):
-        mask |= 0o110 | stat.S_ISGID
-    os.chmod(path, stat.S_IMODE(found.st_mode) | mask)
 
 
 def mode_of(item: Mapping[str, Any], default: int) -> int:

@@ -6,12 +6,16 @@ A folder below the agent's own `volumes` is created at its first use; the class 
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from .base import Context, VolumeError, own
+from knarr.kits import tree
+
+from .base import Context, VolumeError
 from .host_path import HostPath
+from .ownership import is_owned, own
 
 NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
@@ -21,38 +25,49 @@ class Claim:
     """name: the name of the claim, in the pod's namespace."""
 
     def __init__(self, name: str, read_only: bool, context: Context) -> None:
-        self._name, self._read_only, self._context = name, read_only, context
-        self._found: HostPath | None = None
-        self.path = Path()
+        self._name, self._context = name, context
+        self._volume: Mapping[str, Any] = {}
+        self._ready = False
+        self.path, self.read_only, self.managed = Path("/"), read_only, False
 
-    async def setup(self) -> None:
-        if self._found is None:
-            self._found = await self._find()
-            self.path = self._found.path
-        await self._found.setup()
+    async def fetch(self) -> None:
+        if not self._ready:
+            self._volume = await self._context.volume_of(self._name)
+            self._ready = not self._context.files  # a hollow pod reads no files
 
-    async def _find(self) -> HostPath:
-        volume = await self._context.volume_of(self._name)
-        spec: Mapping[str, Any] = volume["spec"]
-        if not self._context.files:
-            return HostPath({"path": "/"})  # a hollow pod reads no files
+    def setup(self) -> None:
+        if self._ready:
+            return
+        spec: Mapping[str, Any] = self._volume["spec"]
         if spec.get("volumeMode") == "Block":
             raise VolumeError(f'claim "{self._name}": block volumes are not supported')
         if "hostPath" in spec:
-            return HostPath(spec["hostPath"])
-        if "local" not in spec:
+            source = HostPath(spec["hostPath"])
+            source.setup()
+            self.path = source.path
+        elif "local" in spec:
+            self.path, self.managed = Path(spec["local"]["path"]), not self.read_only
+            self._setup_local()
+        else:
             kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NO_SOURCES]
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
-        return self._local(volume["metadata"]["name"], Path(spec["local"]["path"]))
+        self._ready = True
 
-    def _local(self, name: str, path: Path) -> HostPath:
-        if path.parent == self._context.volumes_dir and not path.exists():
-            path.mkdir(parents=True)
-            path.chmod(0o777)  # writable, whatever user the pod runs as
-        if not path.is_dir():
-            raise VolumeError(f'local volume "{name}": path "{path}" does not exist')
-        own(path, self._context.fs_group, self._read_only)
-        return HostPath({"path": str(path)})
+    def _setup_local(self) -> None:
+        context = self._context
+        if self.path.parent == context.volumes_dir and not self.path.exists():
+            context.volumes_dir.mkdir(parents=True, exist_ok=True)
+            # Writable, whatever user the pod runs as, also after a power cut.
+            with tree.directory(context.volumes_dir, [self.path.name], 0o777) as created:
+                os.fsync(created)
+        if not self.path.is_dir():
+            raise VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{self.path}" does not exist')
+        root = self.path.resolve()
+        policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
+        # A restart of the agent must not change the modes that a running database has chosen.
+        root_suffices = policy == "OnRootMismatch" or context.has_started()
+        if not (root_suffices and is_owned(root, context.fs_group, self.read_only)):
+            own(root, context.fs_group, self.read_only)
 
     def renew_at(self) -> float:
         return math.inf

@@ -11,32 +11,36 @@ from knarr.kits.quantity import amount, quantity, whole
 from knarr.pods import pod_total
 
 from .. import mounts
-from .base import Context, own
+from .base import Context
+from .ownership import own
 
 
 class EmptyDir:
+    read_only, managed = False, True
+
     def __init__(self, name: str, spec: Mapping[str, Any], context: Context) -> None:
         self._spec, self._context = spec, context
         self.path: Path = context.directory("empty-dir", name)
+        self._size_bytes = 0
 
     @property
     def _memory(self) -> bool:
         return self._spec.get("medium") == "Memory"
 
-    async def setup(self) -> None:
-        if not self._context.files:
-            return
+    async def fetch(self) -> None:
+        self._size_bytes = self._size() if self._memory else 0
+
+    def setup(self) -> None:
         in_memory = self._memory and self._context.mounts
-        # If only the folder exists, an earlier mount has failed.
-        if self.path.is_mount() if in_memory else self.path.is_dir():
+        # After a reboot or a failed mount, only the directory exists.
+        exists = self.path.is_mount() if in_memory else self.path.is_dir()
+        if exists and self._context.has_started():
             return
         self.path.mkdir(parents=True, exist_ok=True)
-        mode = 0o777
-        if in_memory:
-            size = self._size()
-            mounts.mount("tmpfs", str(self.path), "tmpfs", data=f"size={size}" if size else "")
-            mode = 0o1777  # a tmpfs has the sticky bit from the start, and kubelet keeps it
-        self.path.chmod(mode)
+        if in_memory and not exists:
+            mounts.mount_tmpfs(self.path, *([f"size={self._size_bytes}"] if self._size_bytes else []))
+        # A tmpfs has the sticky bit from the start, and kubelet keeps it.
+        self.path.chmod(0o1777 if in_memory else 0o777)
         own(self.path, self._context.fs_group, read_only=False)
 
     def _size(self) -> int:

@@ -4,13 +4,15 @@ atomically."""
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from .. import mounts
-from . import atomic, config_map, downward_api, projected, secret
-from .base import Context, File, own
+from . import atomic, config_map, downward_api, nested, projected, secret
+from .base import Context, File
+from .ownership import own
 
 PLUGINS = {"configMap": "configmap", "secret": "secret", "downwardAPI": "downward-api", "projected": "projected"}
 MODE = 0o644
@@ -19,29 +21,34 @@ MODE = 0o644
 class FilesVolume:
     """kind: a key of PLUGINS; spec: the volume's source of that kind."""
 
+    read_only, managed = True, True
+
     def __init__(self, kind: str, name: str, spec: Mapping[str, Any], context: Context) -> None:
-        self._kind, self._spec, self._context = kind, spec, context
+        self._kind, self._name, self._spec, self._context = kind, name, spec, context
         self.path: Path = context.directory(PLUGINS[kind], name)
         self._renew_at = math.inf
+        self._files: dict[str, File] = {}
 
-    async def setup(self) -> None:
+    async def fetch(self) -> None:
         mode = self._spec.get("defaultMode")
-        files, self._renew_at = await self._payload(MODE if mode is None else int(mode))
-        atomic.check_paths(files)
-        if not self._context.files:
-            return
+        self._files, self._renew_at = await self._payload(MODE if mode is None else int(mode))
+        atomic.check_paths(self._files)
+
+    def setup(self) -> None:
         self._make()
-        atomic.write(self.path, files, lambda version: own(version, self._context.fs_group, read_only=True))
+        nested.reserve_directories(self.path, self._name, self._context.pod)
+        atomic.write(self.path, self._files, lambda version: own(version, self._context.fs_group, read_only=True))
 
     def _make(self) -> None:
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
-        # If only the folder exists, an earlier mount has failed.
-        if self.path.is_mount() if in_memory else self.path.is_dir():
+        # After a reboot or a failed mount, only the directory exists.
+        exists = self.path.is_mount() if in_memory else self.path.is_dir()
+        if exists and os.path.lexists(self.path / atomic.DATA):
             return
         self.path.mkdir(parents=True, exist_ok=True)
-        if in_memory:
-            mounts.mount("tmpfs", str(self.path), "tmpfs", data="mode=0755")
+        if in_memory and not exists:
+            mounts.mount_tmpfs(self.path, "mode=0755")
         self.path.chmod(0o777)
         own(self.path, self._context.fs_group, read_only=True)
 

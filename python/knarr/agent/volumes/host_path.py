@@ -24,11 +24,16 @@ _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
 
 
 class HostPath:
+    read_only, managed = False, False
+
     def __init__(self, spec: Mapping[str, Any]) -> None:
         self._kind = spec.get("type") or ""
         self.path = Path(spec["path"])
 
-    async def setup(self) -> None:
+    async def fetch(self) -> None:
+        """The spec has all that is needed."""
+
+    def setup(self) -> None:
         if not self._kind:
             return
         if self._kind not in _CHECKS:

@@ -9,77 +9,96 @@ from __future__ import annotations
 
 import os
 import stat
-from pathlib import Path
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+from knarr.kits import tree
 
 from .. import mounts
 from .base import VolumeError
 
+STEPS_MAX = 512
+"""Components of a subPath, including those of the links on the way. This also ends a loop of links."""
+
 
 def resolve(volume: Path, path: str) -> Path:
-    """The target of subPath, following links inside the volume. Raises VolumeError if it is outside."""
+    """The target of subPath. Links are read, and accepted if they stay in the volume. Raises VolumeError, OSError."""
     base = volume.resolve()
-    target = (base / path).resolve()
-    if not target.is_relative_to(base):
-        raise VolumeError(f"subpath {path!r} not within volume path {volume}")
-    return target
+    outside = VolumeError(f"subpath {path!r} not within volume path {volume}")
+    if "\0" in path:
+        raise VolumeError(f"subpath {path!r} contains a null byte")
+    resolved: list[str] = []
+    pending = list(reversed(PurePosixPath(path).parts))
+    for _ in range(STEPS_MAX):
+        if not pending:
+            return base.joinpath(*resolved)
+        part = pending.pop()
+        if part == "..":
+            if not resolved:
+                raise outside
+            resolved.pop()
+        elif (target := _read_link(base, resolved, part)) is None:
+            resolved.append(part)
+        elif not target.is_absolute():
+            pending += reversed(target.parts)
+        elif root := next((root for root in (base, volume) if target.is_relative_to(root)), None):
+            resolved = []
+            pending += reversed(target.relative_to(root).parts)
+        else:
+            raise outside
+    raise VolumeError(f"subpath {path!r} has too many levels of directories or links")
 
 
-def make(volume: Path, target: Path) -> None:
-    """Create missing folders with the volume's own permission bits. Raises VolumeError, OSError."""
-    base = volume.resolve()
-    found = base.stat()
-    folder = base
-    for part in target.relative_to(base).parts:
-        folder = folder / part
-        if folder.is_symlink():
-            raise VolumeError(f"subpath {folder} was replaced by a link")
-        if not folder.exists():
-            folder.mkdir()
-            os.chown(folder, -1, found.st_gid)
-            folder.chmod(stat.S_IMODE(found.st_mode))
+def _read_link(base: Path, parents: list[str], name: str) -> PurePosixPath | None:
+    with suppress(FileNotFoundError), tree.directory(base, parents) as parent:
+        if stat.S_ISLNK(os.lstat(name, dir_fd=parent).st_mode):
+            return PurePosixPath(os.readlink(name, dir_fd=parent))
+    return None
 
 
 def open_below(base: Path, target: Path) -> int:
     """A descriptor (O_PATH) of target, opened without following links below base. Raises OSError."""
-    descriptor = os.open(base, os.O_PATH | os.O_NOFOLLOW | os.O_DIRECTORY)
-    try:
-        for part in target.relative_to(base).parts:
-            inner = os.open(part, os.O_PATH | os.O_NOFOLLOW, dir_fd=descriptor)
-            os.close(descriptor)
-            descriptor = inner
-            if stat.S_ISLNK(os.fstat(descriptor).st_mode):
-                raise OSError(f"{target} contains a link")
-    except BaseException:
-        os.close(descriptor)
-        raise
-    return descriptor
+    relative = target.relative_to(base)
+    with tree.directory(base, relative.parent.parts) as parent, tree.opened(relative.name or ".", parent) as found:
+        if stat.S_ISLNK(os.fstat(found).st_mode):
+            raise OSError(f"{target} contains a link")
+        return os.dup(found)
 
 
 def bind(volume: Path, path: str, place: Path) -> Path:
     """Bind-mount VOLUME/path at `place` and return that. Repeating it is harmless. Raises VolumeError, OSError.
 
-    An existing mount from an earlier start of the container is kept only if the path still leads to the same file: when
-    an object changes, its files are replaced and the old ones deleted.
+    Missing directories are created with the volume's own group and mode.
     """
-    target = resolve(volume, path)
-    if not target.exists():
-        make(volume, target)
+    base, target = volume.resolve(), resolve(volume, path)
+    try:
+        descriptor = open_below(base, target)
+    except FileNotFoundError:
+        root = base.stat()
+        tree.make_directories(base, target.relative_to(base).parts, stat.S_IMODE(root.st_mode), root.st_gid)
+        descriptor = open_below(base, target)
+    try:
+        _bind_descriptor(descriptor, place)
+    finally:
+        os.close(descriptor)
+    return place
+
+
+def _bind_descriptor(descriptor: int, place: Path) -> None:
+    """A mount from an earlier start of the container is kept only if it shows the same file: when an object changes,
+    its files are replaced and the old ones deleted."""
+    source = os.fstat(descriptor)
     if mounts.mount_points(place):
-        if place.samefile(target):
-            return place
+        if os.path.samestat(place.stat(), source):
+            return
         mounts.unmount_below(place)
     if place.is_dir():
         place.rmdir()
     else:
         place.unlink(missing_ok=True)
-    descriptor = open_below(volume.resolve(), target)
-    try:
-        place.parent.mkdir(parents=True, exist_ok=True)
-        if stat.S_ISDIR(os.fstat(descriptor).st_mode):
-            place.mkdir()
-        else:
-            place.touch()
-        mounts.mount(f"/proc/self/fd/{descriptor}", str(place), flags=mounts.MS_BIND | mounts.MS_REC)
-    finally:
-        os.close(descriptor)
-    return place
+    place.parent.mkdir(parents=True, exist_ok=True)
+    if stat.S_ISDIR(source.st_mode):
+        place.mkdir()
+    else:
+        place.touch()
+    mounts.mount(tree.descriptor_path(descriptor), str(place), flags=mounts.MS_BIND | mounts.MS_REC)

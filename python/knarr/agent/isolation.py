@@ -1,0 +1,91 @@
+"""Isolation that not every node can give: user namespaces, AppArmor, SELinux and recursive read-only mounts.
+
+Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
+pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from .env import ConfigError
+from .runtime import ContainerSpec, Runtime, SELinuxLabel
+
+RECURSIVE_MOUNTS = "knarr.dev/recursive-read-only"
+"""An annotation of containers: the mount paths that are recursively read-only, in JSON."""
+APPARMOR_ENABLED = Path("/sys/module/apparmor/parameters/enabled")
+SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
+UNCONFINED_TYPES = ("spc_t", "unconfined_t")
+
+
+@dataclass(frozen=True)
+class Support:
+    """What the node can enforce."""
+
+    apparmor: bool = False
+    host_selinux: bool = False
+    runtime_selinux: bool = False
+    recursive_readonly: bool = False
+
+
+async def probe(runtime: Runtime, container: Mapping[str, Any]) -> Support:
+    """The runtime is asked only if its response matters for this container. Raises RuntimeCallError."""
+    host = _host_support()
+    if not host.host_selinux and not any(m.get("recursiveReadOnly") for m in container.get("volumeMounts") or ()):
+        return host
+    info = await runtime.info()
+    return replace(host, runtime_selinux=host.host_selinux and info.selinux, recursive_readonly=info.recursive_readonly)
+
+
+def _host_support() -> Support:
+    apparmor = False
+    with suppress(FileNotFoundError):
+        apparmor = APPARMOR_ENABLED.read_text().startswith("Y")
+    return Support(apparmor, SELINUX_ENFORCE.exists())
+
+
+def enforce(
+    pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: Support
+) -> ContainerSpec:
+    """The spec with the mount options for this node. Its mounts begin with the container's volumeMounts. Raises
+    ConfigError if the container would be less isolated than the pod requires."""
+    if pod["spec"].get("hostUsers") is False:
+        raise ConfigError("hostUsers: false is not supported: this node cannot run pods in a user namespace")
+    if spec.security.apparmor not in ("", "Unconfined") and not support.apparmor:
+        raise ConfigError("Cannot enforce AppArmor: AppArmor is not enabled on the host")
+    if spec.security.selinux is not None:
+        _check_selinux(spec.security.selinux, support)
+    mounts = [replace(m, selinux_relabel=m.selinux_relabel and support.runtime_selinux) for m in spec.mounts]
+    recursive = []
+    for index, mount in enumerate(container.get("volumeMounts") or ()):
+        if _is_recursive(pod, mount, support):
+            mounts[index] = replace(mounts[index], recursive_readonly=True)
+            recursive.append(mount["mountPath"])
+    annotations = {RECURSIVE_MOUNTS: json.dumps(recursive)} if recursive else {}
+    return replace(spec, mounts=tuple(mounts), annotations={**spec.annotations, **annotations})
+
+
+def _check_selinux(label: SELinuxLabel, support: Support) -> None:
+    if support.runtime_selinux or label.type in UNCONFINED_TYPES:
+        return
+    if support.host_selinux:
+        raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled in the container runtime")
+    # Kubernetes' conformance tests set a level, and expect these pods to run on hosts without SELinux.
+    if label != SELinuxLabel(level=label.level):
+        raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
+
+
+def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: Support) -> bool:
+    # Only the default handler's features are known.
+    possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
+    mode = mount.get("recursiveReadOnly")
+    if mode == "Enabled" and not possible:
+        raise ConfigError(
+            f'volume "{mount["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
+        )
+    return possible and mode in ("Enabled", "IfPossible")

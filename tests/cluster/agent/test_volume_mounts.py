@@ -1,0 +1,78 @@
+"""Goal: API volumes are read-only, nest, and come back after a power cut. Method: real containers and real mounts."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from pathlib import Path
+
+import pytest
+from knarr.agent import mounts
+from knarr.agent.volumes import subpath, teardown
+from knarr.kits import tree
+
+from .node import TestNode
+
+SHOW = "id -g; for f in /conf/k /conf/secret/k /conf/file; do cat $f; echo x >> $f; done; stat -f -c %T /conf/tmp"
+
+
+async def show(node: TestNode) -> str:
+    assert node.agent is not None
+    container = node.container("p")["containerID"].partition("://")[2]
+    result = await node.agent.runtime.exec_sync(container, ["sh", "-c", SHOW], 60)
+    assert result.stderr.count(b"Read-only file system") == 3
+    return " ".join(result.stdout.decode().split())
+
+
+@pytest.mark.parametrize("runtime", ["cri", "docker"])
+async def test_nested_read_only_volumes_survive_an_update_and_a_power_cut(tmp_path: Path, runtime: str) -> None:
+    async with TestNode(tmp_path, runtime) as node:
+        node.api.put("configmaps", {"metadata": {"name": "m"}, "data": {"k": "one\n"}})
+        node.api.put("secrets", {"metadata": {"name": "s"}, "data": {"k": "d29yZAo="}})
+        volumes = [
+            {"name": "m", "configMap": {"name": "m"}},
+            {"name": "s", "secret": {"secretName": "s"}},
+            {"name": "e", "emptyDir": {"medium": "Memory"}},
+        ]
+        mounted = [
+            {"name": "m", "mountPath": "/conf"},
+            {"name": "s", "mountPath": "/conf/secret"},
+            {"name": "s", "mountPath": "/conf/file", "subPath": "k"},
+            {"name": "e", "mountPath": "/conf/tmp"},
+        ]
+        container = {"command": ["sh", "-c", "trap exit TERM; sleep 999 & wait"], "volumeMounts": mounted}
+        node.run("p", container, volumes=volumes, securityContext={"runAsGroup": 3000})
+        await node.until_ready("p", 60)
+        assert await show(node) == "3000 one word word tmpfs"
+
+        (key,) = node.config.pods_dir.glob("*/volumes/*/m/k")
+        node.api.put("configmaps", {"metadata": {"name": "m"}, "data": {"k": "two\n"}})
+        async with asyncio.timeout(60):
+            while "two" not in await show(node):  # noqa: ASYNC110 - nothing announces that the file has changed
+                await asyncio.sleep(0.05)
+        assert await show(node) == "3000 two word word tmpfs"
+
+        await node.stop_agent()
+        mounts.unmount_below(node.config.pods_dir)
+        key.write_text("")
+        await node.start_agent()
+        assert node.agent is not None
+        for worker in node.agent.workers.values():
+            await node.agent.runtime.stop_sandbox(next(iter(worker.sandboxes)))
+        await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"), 60)
+        assert await show(node) == "3000 two word word tmpfs"
+
+
+def test_removing_a_pod_never_deletes_data_through_a_subpath_mount(tmp_path: Path) -> None:
+    """The pod chooses a name that appears in the mount table: here with a space that the kernel does not escape."""
+    data, pod = tmp_path / "claim" / "a\N{NO-BREAK SPACE}b c", tmp_path / "pod"
+    (data / "precious").mkdir(parents=True)
+    (data.parent / "link").symlink_to(data.name)
+    subpath.bind(data.parent, "link", pod / "0")
+    try:
+        with pytest.raises(OSError, match=os.strerror(errno.EBUSY)):
+            tree.remove(pod)
+    finally:
+        teardown(pod)
+    assert not pod.exists() and (data / "precious").exists()

@@ -1,0 +1,77 @@
+"""Goal: a container gets the isolation that its pod requires, or does not start. Method: tables, from a pod's spec to
+the CRI's request."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from knarr.agent.env import ConfigError
+from knarr.agent.isolation import RECURSIVE_MOUNTS, Support, enforce
+from knarr.agent.podspec import NodeFacts, container_spec
+from knarr.agent.runtime import Image, Mount
+from knarr.agent.runtime.cri import container_config
+from knarr.agent.security import APPARMOR_ANNOTATION
+
+NOTHING = Support()
+EVERYTHING = Support(apparmor=True, host_selinux=True, runtime_selinux=True, recursive_readonly=True)
+
+
+def request(support: Support, own: Any = None, recursive: str = "Disabled", annotation: str = "", **spec: Any) -> Any:
+    mount = {"name": "v", "mountPath": "/v", "readOnly": True, "recursiveReadOnly": recursive}
+    container = {"name": "c", "securityContext": own, "volumeMounts": [mount]}
+    metadata = {"name": "p", "namespace": "n", "uid": "u", "annotations": {f"{APPARMOR_ANNOTATION}c": annotation}}
+    pod = {"metadata": metadata, "spec": {"containers": [container], **spec}}
+    facts = NodeFacts("i", "n", (), 1 << 30, Path("/pods"), Path("/logs"))
+    mounts = (Mount("/v", "/host", readonly=True, selinux_relabel=True),)
+    desired = container_spec(pod, container, 0, 0, "image", Image("image"), mounts, facts)
+    return container_config(enforce(pod, container, desired, support))
+
+
+def profile(name: str) -> dict[str, Any]:
+    return {"appArmorProfile": {"type": "Localhost", "localhostProfile": name}}
+
+
+@pytest.mark.parametrize(
+    ("support", "fields", "reason"),
+    [
+        (EVERYTHING, {"hostUsers": False}, "user namespace"),
+        (NOTHING, {"own": profile("a")}, "AppArmor is not enabled"),
+        (NOTHING, {"annotation": "runtime/default"}, "AppArmor is not enabled"),
+        (NOTHING, {"securityContext": {"seLinuxOptions": {"type": "web_t"}}}, "not enabled on the host"),
+        (Support(host_selinux=True), {"own": {"seLinuxOptions": {"level": "s0"}}}, "in the container runtime"),
+        (NOTHING, {"recursive": "Enabled"}, "not supported by the runtime"),
+    ],
+)
+def test_isolation_that_the_node_lacks_is_rejected(support: Support, fields: dict[str, Any], reason: str) -> None:
+    with pytest.raises(ConfigError, match=reason):
+        request(support, **fields)
+
+
+@pytest.mark.parametrize("label", [{}, {"level": "s0"}, {"type": "spc_t"}])
+def test_optional_isolation_is_left_out_where_it_is_missing(label: dict[str, str]) -> None:
+    (mount,) = request(NOTHING, {"seLinuxOptions": label}, "IfPossible", "unconfined", hostUsers=True).mounts
+    assert mount.readonly and not mount.recursive_read_only and not mount.selinux_relabel
+
+
+@pytest.mark.parametrize("mode", ["Enabled", "IfPossible"])
+def test_labels_and_mount_options_reach_the_runtime(mode: str) -> None:
+    sent = request(EVERYTHING, recursive=mode, securityContext={"seLinuxOptions": {"type": "web_t", "level": "s0"}})
+    label = sent.linux.security_context.selinux_options
+    assert (label.type, label.level, sent.annotations[RECURSIVE_MOUNTS]) == ("web_t", "s0", '["/v"]')
+    assert sent.mounts[0].recursive_read_only and sent.mounts[0].selinux_relabel
+
+
+@pytest.mark.parametrize(
+    ("own", "annotation", "expected"),
+    [(profile("own"), "localhost/old", "own"), (None, "localhost/old", "old"), (None, "", "pod")],
+)
+def test_the_most_specific_apparmor_profile_is_used(own: Any, annotation: str, expected: str) -> None:
+    sent = request(EVERYTHING, own, annotation=annotation, securityContext=profile("pod"))
+    assert sent.linux.security_context.apparmor.localhost_ref == expected
+
+
+def test_a_group_alone_runs_as_root_if_the_image_has_no_user() -> None:
+    sent = request(NOTHING, {"runAsGroup": 3000}).linux.security_context
+    assert sent.HasField("run_as_user") and (sent.run_as_user.value, sent.run_as_group.value) == (0, 3000)
