@@ -4,12 +4,14 @@
     tolerationSeconds                    -> the shortest of them after the newest taint was added
     the taints go before that            -> the pod stays
 
+The time counts only while this controller sees the pod and the taint, not while the cluster is switched off.
+
 Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
 """
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Annotated, Any, NamedTuple
 
 from knarr.client.protocol import Object
@@ -43,19 +45,21 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
-    waiting: dict[str, Pod] = views.memory.pop(key, {})  # evicted pods, by uid
+    waiting: dict[str, datetime] = views.memory.pop(key, {})  # since when pods wait for their eviction, by uid
     if not taints and not waiting:
         return plan
-    leaving: dict[str, Pod] = {}
+    leaving: dict[str, datetime] = {}
     for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
         if pod.deleted is not None:
             continue
-        left = seconds_tolerated(pod.tolerations or [], taints, now) if taints else None
+        seen = waiting.get(pod.uid, now)
+        left = seconds_tolerated(pod.tolerations or [], taints, now, seen) if taints else None
         if left is None:
             if pod.uid in waiting:
                 plan.events.append(_event(pod, f"Cancelling deletion of Pod {pod.namespace}/{pod.name}"))
-        elif left > 0:
-            leaving[pod.uid] = pod
+            continue
+        leaving[pod.uid] = seen
+        if left > 0:
             plan.requeue_after = min(plan.requeue_after or left, left)
         else:
             plan.writes += _evict(pod, now)
@@ -86,24 +90,22 @@ def _event(pod: Pod, message: str) -> Event:
     return Event(reference(PODS, pod.namespace, pod.name, pod.uid), "TaintManagerEviction", message)
 
 
-def seconds_tolerated(tolerations: list[Object], taints: list[Object], now: datetime) -> float | None:
-    """How long a pod may still stay: None for forever, 0 or less for not at all."""
-    shortest: float | None = None
+def seconds_tolerated(
+    tolerations: list[Object], taints: list[Object], now: datetime, seen: datetime | None = None
+) -> float | None:
+    """How long a pod may still stay: None for forever, 0 or less for not at all. For each taint, the first toleration
+    that matches counts. seen: the time starts no earlier than this."""
+    limits: list[float] = []
     for taint in taints:
-        tolerating = [
-            one for one in tolerations if Placement({"tolerations": [one]}).tolerates([taint], taint["effect"])
-        ]
-        if not tolerating:
+        matching = (one for one in tolerations if Placement({"tolerations": [one]}).tolerates([taint], taint["effect"]))
+        if (first := next(matching, None)) is None:
             return 0.0
-        for one in tolerating:
-            seconds = one.get("tolerationSeconds")
-            if seconds is not None:
-                shortest = max(0.0, float(seconds)) if shortest is None else min(shortest, max(0.0, float(seconds)))
-    if shortest is None:
+        if first.get("tolerationSeconds") is not None:
+            limits.append(max(0.0, first["tolerationSeconds"]))
+    if not limits:
         return None
-    added = [time for taint in taints if (time := parse_time(taint.get("timeAdded")))]
-    since = max(added) if added else now
-    return (since + timedelta(seconds=shortest) - now).total_seconds()
+    starts = [time for time in (seen, *(parse_time(taint.get("timeAdded")) for taint in taints)) if time]
+    return min(limits) - (now - max(starts, default=now)).total_seconds()
 
 
 CONTROLLER = Controller(

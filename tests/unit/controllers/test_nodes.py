@@ -190,3 +190,17 @@ def test_tolerations(toleration: dict[str, Any], seconds: float | None) -> None:
     taint = {"key": "k", "value": "v", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
     now = START + timedelta(seconds=10)
     assert taint_eviction.seconds_tolerated([toleration], [taint], now) == seconds
+
+
+@pytest.mark.parametrize("added", [{"timeAdded": "2020-01-01T00:00:00Z"}, {}])
+def test_tolerated_time_starts_when_the_controller_sees_the_taint(added: dict[str, str]) -> None:
+    w = World(taint_eviction.CONTROLLER)
+    taint = {"key": UNREACHABLE, "effect": "NoExecute", **added}
+    w.put(NODES, {"metadata": {"name": "n1"}, "spec": {"taints": [taint]}})
+    for name, tolerations in (("leaves", [FOR_A_WHILE]), ("stays", [{"operator": "Exists"}, FOR_A_WHILE])):
+        w.put(
+            PODS, {"metadata": {"name": name, "namespace": "a"}, "spec": {"nodeName": "n1", "tolerations": tolerations}}
+        )
+    assert w.step("taint-eviction", "/n1").writes == []
+    w.now += timedelta(seconds=300)
+    assert {write.name for write in w.step("taint-eviction", "/n1").writes} == {"leaves"}
