@@ -20,6 +20,8 @@ from support import World
 CLIENT = "kubernetes.io/kube-apiserver-client"
 KUBELET = f"{CLIENT}-kubelet"
 SERVING = "kubernetes.io/kubelet-serving"
+NODE = ("system:node:a", "system:nodes")
+EMAIL, URI = x509.RFC822Name("a@example.com"), x509.UniformResourceIdentifier("spiffe://example.com/a")
 
 
 def authority() -> dict[str, str]:
@@ -30,14 +32,14 @@ def authority() -> dict[str, str]:
     return {"root_ca": certificate.decode(), "signing_key": pem_of_key(key).decode()}
 
 
-def asked(name: str, group: str, *hosts: str) -> str:
+def asked(names: str, group: str, *hosts: str, other: x509.GeneralName | None = None) -> str:
     subject = [
         x509.NameAttribute(NameOID.ORGANIZATION_NAME, group),
-        x509.NameAttribute(NameOID.COMMON_NAME, name),
+        *(x509.NameAttribute(NameOID.COMMON_NAME, name) for name in names.split(",")),
     ]
     builder = x509.CertificateSigningRequestBuilder(x509.Name(subject))
-    if hosts:
-        builder = builder.add_extension(x509.SubjectAlternativeName(general_names(hosts)), critical=False)
+    if alternatives := general_names(hosts) + ([other] if other else []):
+        builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), critical=False)
     return base64.b64encode(builder.sign(make_key(), hashes.SHA256()).public_bytes(Encoding.PEM)).decode()
 
 
@@ -46,9 +48,9 @@ def put(w: World, request: str, signer: str = CLIENT, usage: str = "client auth"
     return w.put(SIGNING_REQUESTS, {"metadata": {"name": "r"}, "spec": spec})
 
 
-def decide(w: World, kind: str) -> Object:
+def decide(w: World, kind: str, value: str = "True") -> Object:
     (found,) = w.of(SIGNING_REQUESTS)
-    decided = {"type": kind, "status": "True", "lastUpdateTime": w.now.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    decided = {"type": kind, "status": value, "lastUpdateTime": w.now.strftime("%Y-%m-%dT%H:%M:%SZ")}
     w.put(SIGNING_REQUESTS, found | {"status": {"conditions": [decided]}})
     w.settle()
     status: Object = w.of(SIGNING_REQUESTS)[0]["status"]
@@ -65,6 +67,45 @@ def test_an_approved_request_is_signed_as_it_asks() -> None:
     assert w.settle() == 0
 
 
+def issued(request: str, **spec: Any) -> x509.Certificate:
+    w = World(certificate_signing.CONTROLLER, settings=authority())
+    put(w, request, **spec)
+    return x509.load_pem_x509_certificate(base64.b64decode(decide(w, "Approved")["certificate"]))
+
+
+def test_key_usage_is_left_out_if_it_would_be_empty() -> None:
+    certificate = issued(asked("ada", "staff"), usages=["client auth"])
+    assert not any(isinstance(extension.value, x509.KeyUsage) for extension in certificate.extensions)
+
+
+@pytest.mark.parametrize(("requested", "valid"), [(1, 900), (3600, 3900), (86400, 86400), (2**31 - 1, 365 * 86400)])
+def test_lifetimes_are_bounded_and_backdated(requested: int, valid: int) -> None:
+    certificate = issued(asked("ada", "staff"), expirationSeconds=requested)
+    assert certificate.not_valid_after_utc - certificate.not_valid_before_utc == timedelta(seconds=valid)
+
+
+def test_a_kubelet_must_request_digital_signature() -> None:
+    w = World(certificate_signing.CONTROLLER, settings=authority())
+    put(w, asked(*NODE), KUBELET, usages=["client auth"])
+    assert decide(w, "Approved")["conditions"][1]["message"].startswith("usages did not match")
+
+
+def test_an_approval_with_status_false_is_not_signed() -> None:
+    w = World(certificate_signing.CONTROLLER, settings=authority())
+    put(w, asked("ada", "staff"))
+    assert "certificate" not in decide(w, "Approved", "False")
+
+
+@pytest.mark.parametrize(("signer", "minutes", "kept"), [("a.b/c", 9999, True), (CLIENT, 9, True), (CLIENT, 11, False)])
+def test_an_approved_request_stays_until_its_certificate_expires(signer: str, minutes: int, kept: bool) -> None:
+    w = World(certificate_signing.CONTROLLER, settings=authority())
+    put(w, asked("ada", "staff"), signer, expirationSeconds=600)
+    decide(w, "Approved")
+    w.now += timedelta(minutes=minutes)
+    w.step("certificatesigningrequest-signing", "/r")
+    assert bool(w.of(SIGNING_REQUESTS)) is kept
+
+
 def test_a_denied_request_is_not_signed() -> None:
     w = World(certificate_signing.CONTROLLER, settings=authority())
     put(w, asked("ada", "staff"))
@@ -79,8 +120,19 @@ def test_a_denied_request_is_not_signed() -> None:
         (KUBELET, "client auth", asked("a", "system:nodes"), "subject common name does not begin with system:node:"),
         (SERVING, "server auth", asked("system:node:a", "system:nodes", "10.0.0.1"), ""),
         (SERVING, "server auth", asked("system:node:a", "system:nodes"), "DNS or IP subjectAltName is required"),
-        (CLIENT, "server auth", asked("a", "b"), "usages did not match expected usages for signer: "),
+        (CLIENT, "server auth", asked("a", "b"), "invalid usage for client certificate: server auth"),
+        (CLIENT, "key encipherment", asked("a", "b"), "missing required usage for client certificate: client auth"),
+        (CLIENT, "client auth", asked("a", "knarr:masters"), "subject organization knarr:masters is reserved"),
+        (CLIENT, "client auth", "bm90aGluZw==", "unable to parse certificate request"),
+        (KUBELET, "server auth", asked(*NODE), "usages did not match [client auth digital signature key encipherment]"),
+        (KUBELET, "client auth", asked(*NODE, "a"), "DNS subjectAltNames are not allowed"),
+        (KUBELET, "client auth", asked(*NODE, "10.0.0.1"), "IP subjectAltNames are not allowed"),
+        (SERVING, "server auth", asked(*NODE, other=EMAIL), "DNS or IP subjectAltName is required"),
+        (SERVING, "server auth", asked(*NODE, "a", other=EMAIL), "Email subjectAltNames are not allowed"),
+        (SERVING, "server auth", asked(*NODE, "a", other=URI), "URI subjectAltNames are not allowed"),
+        (KUBELET, "client auth", asked("system:node:a,admin", "system:nodes"), "subject has more than one"),
     ],
+    ids=lambda value: "request" if len(value) > 200 else value,
 )
 def test_what_each_signer_signs(signer: str, usage: str, request_: str, why: str) -> None:
     w = World(certificate_signing.CONTROLLER, settings=authority())
