@@ -12,6 +12,8 @@ says where its owner must be. For each object, these cases are checked in order:
                                             one is itself being deleted in the foreground: delete it (in the
                                             foreground if it has dependents); all are gone: delete it
 
+A cluster-scoped object that names a namespaced owner is left alone: the reference does not say where to look.
+
 Keys are uids, including those of deleted objects, whose dependents are then checked. Nearly every change in a
 cluster is of a pod whose owner exists. So only these objects are checked: those with a missing or deleted owner, and
 those that are being deleted or gone and have dependents (rust/knarr-view/src/ownership.rs). Source: kubernetes
@@ -25,7 +27,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.declare import Controller, Lens, Meta, Views
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 
 _FOREGROUND: Final = "foregroundDeletion"
 _ORPHAN: Final = "orphan"
@@ -78,17 +80,20 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
     for owner in row.owners or []:
         where = views.catalog.of_kind(owner.get("apiVersion", ""), owner.get("kind", ""))
         if where is None:
+            plan.requeue_after = _UNKNOWN_PERIOD
             if not _discovered(views):
                 return
             # The kind is not served (any more, or yet), so nothing is deleted because of it.
             plan.report.append(f"owner kind {owner.get('kind')} is not served")
-            plan.requeue_after = _UNKNOWN_PERIOD
             solid.append(owner)
             continue
+        if where[0].namespaced and not row.namespace:
+            plan.events.append(_invalid_namespace(found, owner))
+            return
         live = _owner(where, row, owner)
         if live is None:
             dangling.append(owner)
-            if owner.get("uid") != gone and (row.namespace or not where[0].namespaced):
+            if owner.get("uid") != gone:
                 namespace = row.namespace if where[0].namespaced else ""
                 checks.append(
                     Write(
@@ -106,7 +111,7 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
         return
     if waiting and _has_blocking(views, row):
         # Its own dependents block it, so it is deleted in the foreground, after them.
-        plan.writes.append(_delete(found, "Foreground"))
+        plan.writes += [*checks, _delete(found, "Foreground")]
         return
     if waiting or dangling:
         if _ORPHAN in (row.finalizers or []):
@@ -118,6 +123,12 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
         plan.writes += [*checks, _delete(found, policy)]
 
 
+def _invalid_namespace(found: Found, owner: dict[str, Any]) -> Event:
+    regarding = reference(found.resource, "", found.row.name, found.row.uid)
+    text = f"a cluster-scoped object cannot be owned by {owner.get('kind')} {owner.get('name')}, which is namespaced"
+    return Event(regarding, "OwnerRefInvalidNamespace", text, "Warning")
+
+
 def _discovered(views: Views) -> bool:
     return bool(views.catalog.complete)
 
@@ -126,8 +137,6 @@ def _owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any])
     """The owner, if it exists where the reference says: in the dependent's namespace, or cluster-scoped. An object in
     another namespace does not count, whatever its uid, because a reference cannot name one."""
     resource, lens = where
-    if resource.namespaced and not row.namespace:
-        return None  # cluster-scoped objects cannot be owned by namespaced ones
     live = lens.get(row.namespace if resource.namespaced else "", owner.get("name", ""))
     return live if live is not None and live.uid == owner.get("uid") else None
 
@@ -179,7 +188,14 @@ def _in_circle(views: Views, uid: str) -> bool:
 def _orphan(views: Views, plan: Plan, found: Found) -> None:
     for dependent in _dependents(views, found.row.uid):
         plan.writes.append(_without(dependent, [found.row.uid]))
-    plan.writes.append(_finalized(found, _ORPHAN))
+    if _discovered(views):
+        plan.writes.append(_finalized(found, _ORPHAN))
+    else:
+        # A dependent that no view has would keep its reference, and be deleted later.
+        text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.failures)}"
+        regarding = reference(found.resource, found.row.namespace, found.row.name, found.row.uid)
+        plan.events.append(Event(regarding, "OrphaningDelayed", text, "Warning"))
+        plan.requeue_after = _UNKNOWN_PERIOD
 
 
 def _without(found: Found, uids: list[str]) -> Write:

@@ -14,7 +14,16 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.controllers._storage.rows import PROVISIONED_BY, PROVISIONER, SELECTED_NODE, Claim, Class, Node, Volume
+from knarr.controllers._storage.rows import (
+    PROVISIONED_BY,
+    PROVISIONER,
+    SELECTED_NODE,
+    Claim,
+    Class,
+    Node,
+    Volume,
+    claim_is_gone,
+)
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -22,6 +31,7 @@ from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
+_RELEASED: Final = "released.knarr.dev/"  # and a volume's name: an annotation of its Node
 _HOST: Final = "kubernetes.io/hostname"
 
 
@@ -97,19 +107,46 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
     hollow node without a server has no real one."""
     if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete" or volume.deleted:
         return
-    terms = volume.get("nodeAffinity")["required"]["nodeSelectorTerms"]
-    host = terms[0]["matchExpressions"][0]["values"][0]
+    if not (volume.get("claimRef") or {}).get("uid"):
+        return  # an administrator has freed it for another claim, and the phase will follow
+    regarding = reference(VOLUMES, "", volume.name, volume.uid)
+    host = _host(volume)
+    if not host:
+        text = f"the volume's path or node affinity is not one that {NAME} creates"
+        plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
+        return
+    # The empty patch fails if the volume has changed since, for example to the policy Retain.
+    unchanged = Write("patch", VOLUMES, "", volume.name, {}, uid=volume.uid, revision=volume.revision)
+    plan.writes += [claim_is_gone(volume), unchanged]
     node = next((node for node in views[Node].all() if (node.labels or {}).get(_HOST, node.name) == host), None)
     if node is not None and node.port:
-        failed = Event(
-            reference(VOLUMES, "", volume.name, volume.uid),
-            "VolumeFailedDelete",
-            f"the folder on node {node.name} cannot be removed: {{error}}",
-            "Warning",
-        )
-        ask = f"proxy/volumes/{volume.name}/remove"
-        plan.writes.append(Write("create", NODES, "", node.name, {}, ask, on_failure=failed))
-    plan.writes.append(Write("delete", VOLUMES, "", volume.name, uid=volume.uid, group=1, missing_ok=True))
+        text = f"the folder on node {node.name} cannot be removed: {{error}}"
+        failed = Event(regarding, "VolumeFailedDelete", text, "Warning")
+        route = f"proxy/volumes/{volume.name}/remove"
+        unmark = _mark_released(node, volume, None, group=3)
+        plan.writes += [
+            _mark_released(node, volume, "true", group=1),
+            Write("create", NODES, "", node.name, {}, route, group=2, on_failure=failed),
+            unmark,
+        ]
+        plan.failed = lambda _: [unmark]
+    plan.writes.append(Write("delete", VOLUMES, "", volume.name, uid=volume.uid, group=4, missing_ok=True))
+
+
+def _host(volume: Volume) -> str:
+    """The host name of its node; "" if the volume does not have the form that `_make` gives it."""
+    if not (volume.get("local") or {}).get("path", "").endswith(f"/{volume.name}"):
+        return ""
+    match volume.get("nodeAffinity"):
+        case {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"operator": "In", "values": [str(host)]}]}]}}:
+            return host
+    return ""
+
+
+def _mark_released(node: Node, volume: Volume, value: str | None, group: int) -> Write:
+    """A node may not read a volume that none of its pods uses. It removes only those that its Node object names."""
+    body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
+    return Write("patch", NODES, "", node.name, body, group=group)
 
 
 CONTROLLER = Controller(
@@ -124,6 +161,8 @@ CONTROLLER = Controller(
     writes=(
         Writes(VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),
         Writes(NODES, ("create",), "proxy"),
+        Writes(NODES, ("patch",)),
+        Writes(CLAIMS, ("get",)),
     ),
     reconcile=reconcile,
 )

@@ -66,13 +66,18 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         waiting = [row for row in rows if row.deleted is None]
         fresh += len(waiting)
         if waiting:
-            content.append(Write("deletecollection", resource, found.name))
+            content.append(Write("deletecollection", resource, found.name, group=1))
     conditions = _conditions(views, found, remaining, now)
-    if conditions != (found.conditions or []):
+    empty = not remaining and _complete(views)
+    # Contents are deleted by the namespace's name. This write comes first, even if it changes nothing: it fails if the
+    # view is behind, and the name may belong to a new namespace.
+    if content or empty or conditions != (found.conditions or []):
         body = {"status": {"conditions": conditions, "phase": "Terminating"}}
-        plan.writes.append(Write("patch", NAMESPACES, "", found.name, body, "status", uid=found.uid, missing_ok=True))
+        plan.writes.append(
+            Write("patch", NAMESPACES, "", found.name, body, "status", uid=found.uid, revision=found.revision)
+        )
     plan.writes += content
-    if remaining or not _complete(views):
+    if not empty:
         plan.report.append(f"{sum(len(rows) for _, rows in remaining)} objects remain")
         plan.requeue_after = _LOOK if fresh or len(remaining) == 1 else min(_LOOK_SLOW, _age(found, now))
         return plan

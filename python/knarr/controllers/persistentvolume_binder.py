@@ -25,6 +25,7 @@ from knarr.controllers._storage.rows import (
     Node,
     Volume,
     best,
+    claim_is_gone,
     fits,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -144,7 +145,8 @@ def _volume(views: Views, plan: Plan, volume: Volume, now: datetime) -> None:
         if volume.phase != "Available":  # it is reserved for a claim that does not exist yet
             plan.writes.append(_phase(volume, "Available", now))
     elif volume.phase not in ("Released", "Failed"):
-        plan.writes.append(_phase(volume, "Released", now))
+        release = replace(_phase(volume, "Released", now, group=1), revision=volume.revision)
+        plan.writes += [claim_is_gone(volume), release]
     elif volume.phase == "Released":
         _reclaim(plan, volume, now)
 
@@ -202,7 +204,7 @@ CONTROLLER = Controller(
     writes=(
         Writes(VOLUMES, ("patch",), fields=("spec.claimRef", "metadata.annotations")),
         Writes(VOLUMES, ("patch",), "status", ("status",)),
-        Writes(CLAIMS, ("patch",), fields=("spec.volumeName", "metadata.annotations")),
+        Writes(CLAIMS, ("get", "patch"), fields=("spec.volumeName", "metadata.annotations")),
         Writes(CLAIMS, ("patch",), "status", ("status",)),
     ),
     reconcile=reconcile,

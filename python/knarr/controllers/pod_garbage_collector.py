@@ -1,17 +1,18 @@
 """Deletes pods that no kubelet will ever remove.
 
 These are pods on a node that is gone (after 40 s, in case it comes back), pods that are deleted but were never
-bound, and the oldest finished pods beyond a threshold of 12,500. Source: kubernetes
-`pkg/controller/podgc/gc_controller.go`.
+bound or whose node is out of service, and finished pods beyond a threshold of 12,500 (evicted ones first, then the
+oldest). Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import NODES, PODS, format_time
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
@@ -19,6 +20,7 @@ from knarr.controllers.runtime.wakes import Itself
 _PERIOD: Final = 20.0  # seconds between checks of all pods
 _QUARANTINE: Final = 40.0  # how many seconds a node must be gone
 _FINISHED_MAX: Final = 12_500
+_OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _KEY: Final = "/all"
 
 
@@ -27,6 +29,12 @@ class Node(NamedTuple):
     name: str
     uid: str
     revision: int
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
+
+    @property
+    def out_of_service(self) -> bool:
+        return self.ready != "True" and any(taint.get("key") == _OUT_OF_SERVICE for taint in self.taints or ())
 
 
 class Pod(NamedTuple):
@@ -38,6 +46,7 @@ class Pod(NamedTuple):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     phase: Annotated[str | None, "status.phase"]
+    reason: Annotated[str | None, "status.reason"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -46,29 +55,33 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if key != _KEY and views[Node].get("", key[1:]) is not None:
         return plan
     limit = int(views.settings.get("terminated_pod_gc_threshold", _FINISHED_MAX))
-    nodes = {node.name for node in views[Node].all()}
-    missing: dict[str, datetime] = views.memory.setdefault("missing", {})
+    nodes = {node.name: node for node in views[Node].all()}
     orphans: dict[str, list[Pod]] = {}
     finished: list[Pod] = []
     for pod in views[Pod].all():
         if pod.node and pod.node not in nodes:
             orphans.setdefault(pod.node, []).append(pod)
-        elif pod.deleted is not None and not pod.node:
+        elif pod.deleted is not None and (not pod.node or nodes[pod.node].out_of_service):
             plan.writes += _end(pod, None)
         elif pod.phase in ("Succeeded", "Failed") and pod.deleted is None:
             finished.append(pod)
-    for name in [name for name in missing if name not in orphans]:
-        del missing[name]
-    for name, pods in orphans.items():
-        if (now - missing.setdefault(name, now)).total_seconds() < _QUARANTINE:
-            plan.report.append(f"node {name} is gone; waiting to see whether it returns")
-            continue
-        for pod in pods:
+    for name in _deleted_nodes(views, plan, list(orphans), now):
+        for pod in orphans[name]:
             plan.writes += _end(pod, _gone(now))
-    finished.sort(key=lambda pod: (pod.created or "", pod.namespace, pod.name))
-    for pod in finished[: max(0, len(finished) - limit)]:
-        plan.writes.append(_delete(pod))
+    if limit > 0:
+        finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.namespace, pod.name))
+        plan.writes += [_delete(pod) for pod in finished[:-limit]]
     return plan
+
+
+def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) -> list[str]:
+    """Of the nodes that the view lacks, those that have been missing for long and that the server does not have."""
+    missing = {name: views.memory.get("missing", {}).get(name, now) for name in names}
+    due = [name for name, since in missing.items() if (now - since).total_seconds() >= _QUARANTINE]
+    responses = views.ask(*(Question(NODES.path("", name)) for name in due))
+    views.memory["missing"] = missing
+    plan.report += [f"node {name} is gone; waiting to see whether it returns" for name in sorted(missing.keys() - due)]
+    return [name for name, response in zip(due, responses, strict=True) if isinstance(response, NotFound)]
 
 
 def _gone(now: datetime) -> Object:
@@ -102,18 +115,19 @@ def _end(pod: Pod, reason: Object | None) -> list[Write]:
                 missing_ok=True,
             )
         )
-    return [*writes, _delete(pod)]
+    # A pod that has ended does not wait for the status writes of others, which may fail.
+    return [*writes, _delete(pod, group=len(writes))]
 
 
-def _delete(pod: Pod) -> Write:
-    return Write("delete", PODS, pod.namespace, pod.name, uid=pod.uid, grace_period=0, group=1, missing_ok=True)
+def _delete(pod: Pod, group: int = 0) -> Write:
+    return Write("delete", PODS, pod.namespace, pod.name, uid=pod.uid, grace_period=0, group=group, missing_ok=True)
 
 
 CONTROLLER = Controller(
     name="pod-garbage-collector",
     account="pod-garbage-collector",
     watches=(Watch(NODES, Node, (Itself(fields=()),)), Watch(PODS, Pod)),
-    writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status")),
+    writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status"), Writes(NODES, ("get",))),
     reconcile=reconcile,
     initial=(_KEY,),
     workers=1,

@@ -6,12 +6,15 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, PODS, split
 from knarr.controllers.runtime.plan import Plan, Write
-from knarr.controllers.runtime.wakes import Itself, ItsNamespace
+from knarr.controllers.runtime.wakes import ItsNamespace
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"
+_RETRY_SECONDS: Final = 5.0
 
 
 class Claim(NamedTuple):
@@ -33,21 +36,25 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a claim, or /namespace if a pod in it is gone."""
-    plan = Plan()
-    namespace, name = split(key)
-    if namespace:
-        found = views[Claim].get(namespace, name)
-        claims = [found] if found is not None else []
-    else:
-        claims = views[Claim].in_namespace(name)
+    """key: /namespace. Its claims are handled together, so that they share one list of pods."""
+    namespace = split(key)[1]
+    claims = views[Claim].in_namespace(namespace)
     dying = [claim for claim in claims if claim.deleted and FINALIZER in (claim.finalizers or ())]
-    if dying:
-        used = _used(views[Pod].in_namespace(dying[0].namespace))
-        for claim in dying:
-            if claim.name not in used:
-                plan.writes.append(unprotect(claim))
-    return plan
+    used = _used(views[Pod].in_namespace(namespace)) if dying else set()
+    if all(claim.name in used for claim in dying):
+        return Plan()
+    # A pod may be too new for the view, and the claim's data may be deleted with it.
+    (pods,) = views.ask(Question(PODS.path(namespace)))
+    if isinstance(pods, ApiError):
+        return Plan(requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
+    used = _used([_row(pod) for pod in pods["items"]])
+    writes = [unprotect(claim) for claim in dying if claim.name not in used]
+    return Plan(writes, requeue_after=_RETRY_SECONDS if len(writes) < len(dying) else None)
+
+
+def _row(pod: Object) -> Pod:
+    metadata, spec = pod["metadata"], pod["spec"]
+    return Pod(metadata["namespace"], metadata["name"], metadata["uid"], 0, spec.get("nodeName"), spec.get("volumes"))
 
 
 def _used(pods: list[Pod]) -> set[str]:
@@ -73,10 +80,10 @@ CONTROLLER = Controller(
     name="persistentvolumeclaim-protection",
     account="pvc-protection-controller",
     watches=(
-        Watch(CLAIMS, Claim, (Itself(),)),
+        Watch(CLAIMS, Claim, (ItsNamespace(),)),
         # A pod's volumes never change, so only its creation and deletion matter.
         Watch(PODS, Pod, (ItsNamespace(fields=("spec.volumes",)),)),
     ),
-    writes=(Writes(CLAIMS, ("patch",), fields=("metadata.finalizers",)),),
+    writes=(Writes(CLAIMS, ("patch",), fields=("metadata.finalizers",)), Writes(PODS, ("list",))),
     reconcile=reconcile,
 )

@@ -80,14 +80,14 @@ def _settle(views: Views, plan: Plan, secret: Secret) -> None:
     where = (SECRETS, secret.namespace, secret.name)
     account = views[ServiceAccount].get(secret.namespace, secret.account or "")
     uid = account.uid if account is not None else ""
-    if account is None:  # it may just be too new for the view
+    if not uid or (secret.account_uid and secret.account_uid != uid):  # it may just be too new for the view
         (found,) = views.ask(Question(SERVICE_ACCOUNTS.path(secret.namespace, secret.account or "")))
         if isinstance(found, ApiError) and not isinstance(found, NotFound):
             plan.requeue_after = _RETRY
             return
         uid = "" if isinstance(found, ApiError) else found["metadata"]["uid"]
     if not uid or (secret.account_uid and secret.account_uid != uid):
-        plan.writes.append(Write("delete", *where, uid=secret.uid, missing_ok=True))
+        plan.writes.append(Write("delete", *where, uid=secret.uid, revision=secret.revision, missing_ok=True))
         return
     ca = views.settings.get("root_ca")
     data = {} if secret.place else {"namespace": _encoded(secret.namespace)}

@@ -15,8 +15,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from knarr._core import View
+from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Controller, bind, subscribe, union
+from knarr.controllers.runtime.declare import Controller, Question, Unanswered, bind, subscribe, union
 from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
@@ -42,6 +43,7 @@ class World:
         self.subscriptions = [(c, *entry) for c in controllers for entry in subscribe(c, self.sources)]
         self.events: list[tuple[str, str]] = []
         self.asked: list[str] = []
+        self.stalled: set[Resource] = set()  # their views miss all changes
         self._again: set[tuple[str, str]] = set()
 
     def put(self, resource: Resource, item: Object) -> Object:
@@ -70,7 +72,21 @@ class World:
         return [item for (found, _, _), item in self.objects.items() if found == resource]
 
     def plan(self, controller: str, key: str) -> Plan:
-        return self.controllers[controller].reconcile(self.views[controller], key, self.now)
+        responses: dict[Question, Object | ApiError] = {}
+        while True:
+            try:
+                return self.controllers[controller].reconcile(self.views[controller].answered(responses), key, self.now)
+            except Unanswered as more:
+                responses |= {question: self.respond(question) for question in more.questions}
+
+    def respond(self, question: Question) -> Object | ApiError:
+        """The server's response to a get of an object, or a list of pods."""
+        for (resource, namespace, name), item in self.objects.items():
+            if question.path == resource.path(namespace, name):
+                return item
+        if question.path.endswith("/pods"):
+            return {"items": [pod for pod in self.of(PODS) if question.path == PODS.path(pod["metadata"]["namespace"])]}
+        return NotFound(404, "NotFound", question.path)
 
     def step(self, controller: str, key: str, fails: Any = None) -> Plan:
         """Plan and execute, like the runner: groups in order, none after a failure."""
@@ -132,6 +148,8 @@ class World:
         return sorted(keys)
 
     def write(self, write: Write) -> Object:
+        if write.verb == "absent" and any(item["metadata"]["uid"] == write.uid for item in self.of(write.resource)):
+            raise Refused("conflict")
         if write.verb in ("deletecollection", "absent"):
             return {}
         if write.verb == "create" and write.subresource:
@@ -194,7 +212,7 @@ class World:
         return self.now.strftime("%Y-%m-%dT%H:%M:%SZ")
 
     def _tell(self, resource: Resource, kind: str, item: Object) -> None:
-        if resource in self.sources:
+        if resource in self.sources and resource not in self.stalled:
             self.sources[resource].chunk(json.dumps({"type": kind, "object": item}).encode() + b"\n")
 
 

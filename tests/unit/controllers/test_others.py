@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 from datetime import timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from knarr._core import Ownership, View
@@ -398,3 +399,73 @@ def test_a_namespace_ends_when_all_in_it_has_ended() -> None:
     views.catalog = Catalog(catalog().catalog.entries, [events], complete=True)
     last = [(x.verb, x.resource.plural, x.subresource) for x in w.plan("namespace", "/n").writes]
     assert last[1:] == [("deletecollection", "events", ""), ("update", "namespaces", "finalize")]
+
+
+def test_a_new_namespace_is_not_emptied_in_place_of_an_old_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    w = World(namespace.CONTROLLER)
+    w.put(
+        NAMESPACES, meta("n", "", deletionTimestamp="2026-01-01T00:00:00Z") | {"spec": {"finalizers": ["kubernetes"]}}
+    )
+    w.views["namespace"].catalog = catalog(configmaps=[meta("c")]).catalog
+    w.step("namespace", "/n")
+    w.stalled.add(NAMESPACES)
+    w.put(NAMESPACES, meta("n", "", uid="new"))
+    monkeypatch.setattr(w, "write", sent := Mock(wraps=w.write))
+    w.step("namespace", "/n")
+    assert [call.args[0].verb for call in sent.call_args_list] == ["patch"]
+
+
+@pytest.mark.parametrize("owners", [[meta("r")], []])
+def test_a_cluster_scoped_object_with_a_namespaced_owner_is_never_collected(owners: list[dict[str, Any]]) -> None:
+    views = catalog(
+        nodes=[meta("n1", "", ownerReferences=[owner("gone", "Node", "v1"), owner("r")])], replicasets=owners
+    )
+    assert [collected(views, key) for key in ("n1", "r", "gone")] == [[], [], []]
+    events = garbage_collector.reconcile(views, "n1", World().now).events
+    assert [event.reason for event in events] == ["OwnerRefInvalidNamespace"]
+
+
+def test_foreground_deletion_first_confirms_that_other_owners_are_gone() -> None:
+    views = catalog(
+        replicasets=[meta("r", deletionTimestamp="t", finalizers=["foregroundDeletion"])],
+        pods=[meta("p", ownerReferences=[owner("r"), owner("unseen")])],
+        configmaps=[meta("c", ownerReferences=[owner("p", "Pod", "v1", blockOwnerDeletion=True)])],
+    )
+    assert collected(views, "p") == [("absent", "unseen", "null"), ("delete", "p", "Foreground")]
+
+
+def test_pods_stay_if_only_the_view_lacks_their_node() -> None:
+    w = World(pod_garbage_collector.CONTROLLER)
+    w.stalled.add(NODES)
+    w.put(NODES, meta("n1", ""))
+    w.put(PODS, pod("p", "10.0.0.1", spec={"nodeName": "n1"}))
+    for _ in range(2):
+        assert not w.step("pod-garbage-collector", "/all").writes
+        w.now += timedelta(minutes=5)
+
+
+@pytest.mark.parametrize(("threshold", "left"), [(0, ["a", "b"]), (1, ["a"])])
+def test_evicted_pods_are_collected_first_and_none_without_a_threshold(threshold: int, left: list[str]) -> None:
+    w = World(pod_garbage_collector.CONTROLLER, settings={"terminated_pod_gc_threshold": threshold})
+    for name, reason in (("a", "Error"), ("b", "Evicted")):
+        w.put(PODS, meta(name) | {"status": {"phase": "Failed", "reason": reason}})
+    w.step("pod-garbage-collector", "/all")
+    assert [p["metadata"]["name"] for p in w.of(PODS)] == left
+
+
+@pytest.mark.parametrize(("ready", "left"), [("True", ["running", "deleted"]), ("Unknown", ["running"])])
+def test_deleted_pods_are_removed_from_a_dead_node_that_is_out_of_service(ready: str, left: list[str]) -> None:
+    w = World(pod_garbage_collector.CONTROLLER)
+    spec = {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]}
+    w.put(NODES, meta("n1", "") | {"spec": spec, "status": {"conditions": [{"type": "Ready", "status": ready}]}})
+    w.put(PODS, pod("running", "", spec={"nodeName": "n1"}))
+    w.put(PODS, pod("deleted", "", spec={"nodeName": "n1"}, deletionTimestamp="t"))
+    w.step("pod-garbage-collector", "/all")
+    assert [p["metadata"]["name"] for p in w.of(PODS)] == left
+
+
+def test_an_owner_waits_to_orphan_dependents_of_unavailable_kinds() -> None:
+    views = catalog(replicasets=[meta("r", deletionTimestamp="t", finalizers=["orphan"])])
+    views.catalog.complete = False
+    plan = garbage_collector.reconcile(views, "r", World().now)
+    assert not plan.writes and plan.requeue_after and plan.events[0].reason == "OrphaningDelayed"

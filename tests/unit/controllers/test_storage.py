@@ -202,3 +202,49 @@ def test_a_class_of_attributes_stays_while_a_volume_has_it() -> None:
     w.remove(VOLUMES, "", "v")
     w.settle()
     assert not w.of(ATTRIBUTES_CLASSES)
+
+
+def test_a_volume_is_not_released_because_the_view_lacks_its_claim() -> None:
+    w = world()
+    w.stalled.add(CLAIMS)
+    uid = claim(w, "c")["metadata"]["uid"]
+    volume(w, "v", claimRef={"namespace": "a", "name": "c", "uid": uid})
+    w.step("persistentvolume-binder", "/v")
+    assert "status" not in w.of(VOLUMES)[0]
+
+
+def test_a_claim_is_protected_for_a_pod_that_the_view_lacks() -> None:
+    w = world()
+    w.stalled.add(PODS)
+    spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "used"}}]}
+    w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec})
+    for name in ("used", "unused"):
+        w.end(claim(w, name), CLAIMS)
+    w.settle()
+    assert list(state(w)) == ["used"]
+
+
+@pytest.mark.parametrize(
+    ("change", "view_is_behind"),
+    [
+        ({"persistentVolumeReclaimPolicy": "Retain"}, True),
+        ({"claimRef": None}, False),
+        ({"claimRef": {"namespace": "a", "name": "next"}}, False),
+        ({"claimRef": {"namespace": "a", "name": "next", "uid": "alive"}}, False),
+        ({"local": {"path": "/elsewhere"}}, False),
+        ({"nodeAffinity": {"required": {"nodeSelectorTerms": [{}]}}}, False),
+    ],
+)
+def test_the_phase_released_alone_deletes_no_data(change: dict[str, Any], view_is_behind: bool) -> None:
+    w = world()
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    w.remove(CLAIMS, "a", "c")
+    w.step("persistentvolume-binder", "a/c")
+    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "next", "uid": "alive"}})
+    (released,) = w.of(VOLUMES)
+    assert released["status"]["phase"] == "Released"
+    w.stalled = {VOLUMES} if view_is_behind else set()
+    w.put(VOLUMES, released | {"spec": released["spec"] | change})
+    w.step("local-path", f"/{released['metadata']['name']}")
+    assert w.of(VOLUMES) and not w.asked

@@ -91,3 +91,13 @@ def test_a_deleted_secret_leaves_the_list_of_its_account() -> None:
     revision = w.revision
     look(w)
     assert w.revision == revision
+
+
+def test_a_secret_of_a_recreated_account_survives_a_view_that_is_behind() -> None:
+    w, secret = made("robot")
+    w.stalled.add(SERVICE_ACCOUNTS)
+    w.put(SERVICE_ACCOUNTS, {"metadata": {"name": "robot", "namespace": "n", "uid": "new"}})
+    secret["metadata"]["annotations"]["kubernetes.io/service-account.uid"] = "new"
+    w.put(SECRETS, secret)
+    w.step("serviceaccount-token", "/n")
+    assert w.of(SECRETS)

@@ -6,6 +6,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.objects import CLAIMS
+from knarr.controllers.runtime.plan import Write
 from knarr.kits.quantity import amount
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
@@ -103,6 +105,12 @@ class Node(NamedTuple):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     folder: Annotated[str | None, "metadata.annotations['knarr.dev/volumes']"]
     port: Annotated[int | None, "status.daemonEndpoints.kubeletEndpoint.Port"]
+
+
+def claim_is_gone(volume: Volume) -> Write:
+    """Stops a plan if the server still has the volume's claim. The view of claims may be behind that of volumes."""
+    ref = volume.get("claimRef")
+    return Write("absent", CLAIMS, ref.get("namespace") or "", ref.get("name") or "", uid=ref["uid"], missing_ok=True)
 
 
 def fits(volume: Volume, claim: Claim) -> bool:
