@@ -1,14 +1,12 @@
 """Pulls images: pull policies, back-off, and credentials from pull secrets. Each image is pulled only once at a
 time.
 
-Source: Kubernetes 1.34, pkg/kubelet/images/image_manager.go; pkg/credentialprovider for dockerconfigjson.
+Source: Kubernetes 1.34, pkg/kubelet/images/image_manager.go.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,8 +14,8 @@ from typing import Any
 
 from knarr.kits.references import is_reference
 
-from .env import decode
 from .observed import CrashBackoff
+from .pull_secrets import credentials, registry_of
 from .registries import Registries
 from .runtime import Image, Runtime, RuntimeCallError, SandboxSpec
 
@@ -51,38 +49,6 @@ def default_policy(image: str) -> str:
         return "Always" if default_tag(image).endswith(":latest") else "IfNotPresent"
     except ValueError:
         return "IfNotPresent"
-
-
-def registry_of(image: str) -> str:
-    first, slash, _ = image.partition("/")
-    return first if slash and ("." in first or ":" in first or first == "localhost") else "docker.io"
-
-
-def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[dict[str, str]]:
-    """Logins for the image's registry in dockerconfigjson and dockercfg Secrets, the longest match first."""
-    registry = registry_of(image)
-    found: list[tuple[int, dict[str, str]]] = []
-    for secret in secrets:
-        data = (secret or {}).get("data") or {}
-        try:
-            if ".dockerconfigjson" in data:
-                auths = json.loads(decode(data[".dockerconfigjson"])).get("auths") or {}
-            elif ".dockercfg" in data:
-                auths = json.loads(decode(data[".dockercfg"]))
-            else:
-                continue
-        except ValueError:
-            continue
-        for server, login in auths.items():
-            place = re.sub(r"^https?://", "", server).rstrip("/")
-            place = "docker.io" if place.startswith("index.docker.io") else place
-            if place.split("/", 1)[0] != registry or not (image.startswith(place) or registry == "docker.io"):
-                continue
-            name, password = login.get("username", ""), login.get("password", "")
-            if login.get("auth") and not name:
-                name, _, password = decode(login["auth"]).decode(errors="replace").partition(":")
-            found.append((len(place), {"username": name, "password": password}))
-    return [login for _, login in sorted(found, key=lambda pair: -pair[0])]
 
 
 PullKey = tuple[str, tuple[tuple[str, str], ...]]

@@ -18,6 +18,7 @@ import base64
 import contextlib
 import json
 import logging
+import re
 import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -66,7 +67,10 @@ def read(path: Path) -> dict[str, Registry]:
     except (OSError, ValueError) as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
     found = {}
-    for name, fields in ((documents[0] if documents else None) or {}).items():
+    document = (documents[0] if documents else None) or {}
+    if not isinstance(document, Mapping):
+        raise AgentError(f"{path} must map the names of registries to their settings", hint)
+    for name, fields in document.items():
         wrong = _mistake(fields)
         if wrong:
             raise AgentError(f"{path}: {name}: {wrong}", hint)
@@ -97,16 +101,33 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
     lines = [f"server = {json.dumps(server)}"]
     if registry.ca:
         lines.append(f"ca = {json.dumps(registry.ca)}")
-    for mirror in registry.mirrors or (server,):
-        lines += [f"[host.{json.dumps(mirror)}]", '  capabilities = ["pull", "resolve"]']
-        own = known.get(urlsplit(mirror).netloc, Registry())
+    endpoints = {root: mirror for mirror in registry.mirrors or (server,) for root in _api_roots(mirror)}
+    for root, mirror in endpoints.items():
+        url, host = urlsplit(mirror), json.dumps(root)
+        lines += [f"[host.{host}]", '  capabilities = ["pull", "resolve"]']
+        if _repository_prefix(mirror):  # otherwise containerd appends /v2 to the path
+            lines.append("  override_path = true")
+        own = known.get(url.netloc, Registry())
         if own.ca:
             lines.append(f"  ca = {json.dumps(own.ca)}")
         # containerd sends the login of a pull to every host, so a mirror's own must not be that login.
         if own.username and mirror != server:
             login = base64.b64encode(f"{own.username}:{own.password}".encode()).decode()
-            lines += [f"  [host.{json.dumps(mirror)}.header]", f'    Authorization = "Basic {login}"']
+            lines += [f"  [host.{host}.header]", f'    Authorization = "Basic {login}"']
     return "\n".join(lines) + "\n"
+
+
+def _api_roots(mirror: str) -> list[str]:
+    """Where containerd asks a mirror. Its path is a prefix of the repository (Harbor), or else the place where a
+    reverse proxy serves the whole registry."""
+    url, prefix = urlsplit(mirror), _repository_prefix(mirror)
+    origin = f"{url.scheme}://{url.netloc}"
+    return [f"{origin}/v2{prefix}", f"{origin}{prefix.removesuffix('/v2')}/v2"] if prefix else [origin]
+
+
+def _repository_prefix(mirror: str) -> str:
+    """`/cache` for both `https://HOST/cache/` and `https://HOST/v2/cache`; "" for a mirror without a path."""
+    return re.sub(r"^/v2(?=/|$)", "", urlsplit(mirror).path).rstrip("/")
 
 
 class Registries:
@@ -136,7 +157,7 @@ class Registries:
             shutil.rmtree(self._hosts_dir, ignore_errors=True)
             for name in self._known:
                 (self._hosts_dir / name).mkdir(parents=True)
-                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._known).encode())
+                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._known).encode(), 0o600)
         if self._docker:
             remove_docker_certificates()
             for name, registry in self._known.items():
@@ -157,7 +178,7 @@ class Registries:
     def mirrors(self, registry: str) -> list[tuple[str, dict[str, str] | None]]:
         """(where the images are, without a scheme; the login there) of each mirror."""
         urls = [urlsplit(mirror) for mirror in self._known.get(registry, Registry()).mirrors]
-        return [(f"{url.netloc}{url.path}".rstrip("/"), self.login(url.netloc)) for url in urls]
+        return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
 
 
 def remove_docker_certificates() -> None:

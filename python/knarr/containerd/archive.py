@@ -37,6 +37,7 @@ COMPRESSED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd
 PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The architectures whose images a machine runs, its own first."""
 SAVE = "create one with `docker save NAME:TAG`"
+_DOCKER_HUB = re.compile(r"^(index\.)?docker\.io/")
 _REGISTRY = re.compile(r"[^/]*[.:][^/]*/|localhost/")
 
 Descriptor = dict[str, Any]
@@ -240,8 +241,9 @@ def _unpacked(file: IO[bytes], opened: Any) -> IO[bytes]:
 
 def full_name(name: str) -> str:
     """The name that containerd uses for an image: `web:1` is `docker.io/library/web:1`."""
-    if not _REGISTRY.match(name):
-        name = f"docker.io/{name if '/' in name else f'library/{name}'}"
+    path = _DOCKER_HUB.sub("", name)
+    if path != name or not _REGISTRY.match(name):
+        name = f"docker.io/{path if '/' in path else f'library/{path}'}"
     return name if ":" in name.rsplit("/", 1)[-1] else f"{name}:latest"
 
 

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 import pytest
 from knarr.agent.images import ImageError, Images
+from knarr.agent.pull_secrets import credentials
 from knarr.agent.runtime import Image, Runtime, RuntimeCallError
 
 IMAGE = "reg.example/private:1"
@@ -32,7 +33,11 @@ class Registry:
 
 
 def secret(user: str) -> dict[str, Any]:
-    text = json.dumps({"auths": {"reg.example": {"username": user, "password": "p"}}})
+    return secret_with({"auths": {"reg.example": {"username": user, "password": "p"}}})
+
+
+def secret_with(document: object) -> dict[str, Any]:
+    text = json.dumps(document)
     return {"data": {".dockerconfigjson": base64.b64encode(text.encode()).decode()}}
 
 
@@ -52,3 +57,36 @@ async def test_pods_share_a_pull_only_with_the_same_logins() -> None:
     assert registry.pulls == 3
     with pytest.raises(ImageError, match="Back-off pulling image"):
         await pull("a")
+
+
+@pytest.mark.parametrize(
+    ("key", "image", "matches"),
+    [
+        ("https://reg.example/v1/", "reg.example/a:1", True),
+        ("http://reg.example/v2/", "reg.example/a@sha256:00", True),
+        ("reg.example/v2/team", "reg.example/team/a", True),
+        ("reg.example/team", "reg.example/other/a", False),
+        ("*.example.com", "eu.example.com/a", True),
+        ("*.example.com", "example.com/a", False),
+        ("*.example.com", "a.eu.example.com/a", False),
+        ("reg.example", "reg.example.org/a", False),
+        ("reg.example", "reg.example:5000/a", False),
+        ("reg.*:5000", "reg.example:5000/a", True),
+        ("https://index.docker.io/v1/", "busybox", True),
+        ("https://index.docker.io/v1/", "index.docker.io/me/a", True),
+        ("https://index.docker.io/v1/", "reg.example/a", False),
+        ("index.docker.io.example", "busybox", False),
+        ("docker.io/me", "me/a", True),
+        ("docker.io/me", "you/a", False),
+        ("docker.io/library", "docker.io/busybox", True),
+    ],
+)
+def test_keys_of_pull_secrets_match_as_in_kubelet(key: str, image: str, matches: bool) -> None:
+    login = {"username": "u", "password": "p"}
+    assert credentials(image, [secret_with({"auths": {key: login}})]) == ([login] if matches else [])
+
+
+def test_malformed_pull_secrets_do_not_hide_a_good_one() -> None:
+    entries = [5, {"auth": "x"}, {"auth": 5}, {"username": ["u"]}, {"auth": "dTpwcA"}]
+    documents = [[], {"auths": []}, *({"auths": {"reg.example": entry}} for entry in entries)]
+    assert credentials(IMAGE, [secret_with(each) for each in documents]) == [{"username": "u", "password": "pp"}]

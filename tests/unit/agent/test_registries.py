@@ -31,10 +31,12 @@ def test_containerd_gets_a_file_for_each_registry(tmp_path: Path) -> None:
     itself = {"https://a.example:5000": {"capabilities": ["pull", "resolve"], "ca": str(ca)}}
     assert own == {"server": "https://a.example:5000", "ca": str(ca), "host": itself}
     hub = tomllib.loads((hosts / "docker.io" / "hosts.toml").read_text())
-    first, second = hub["host"].items()
+    first, *others = hub["host"].items()
     assert hub["server"] == "https://registry-1.docker.io" and first[0] == "https://a.example:5000"
     assert first[1] == {"capabilities": ["pull", "resolve"], "ca": str(ca), "header": {"Authorization": "Basic dTpw"}}
-    assert second == ("http://b.example/cache/", {"capabilities": ["pull", "resolve"]})
+    exact = {"capabilities": ["pull", "resolve"], "override_path": True}
+    assert others == [("http://b.example/v2/cache", exact), ("http://b.example/cache/v2", exact)]
+    assert (hosts / "docker.io" / "hosts.toml").stat().st_mode & 0o777 == 0o600
     login = {"username": "u", "password": "p"}
     assert known.login("a.example:5000") == login and known.login("docker.io") is None
     assert known.mirrors("docker.io") == [("a.example:5000", login), ("b.example/cache", None)]
@@ -44,6 +46,7 @@ def test_containerd_gets_a_file_for_each_registry(tmp_path: Path) -> None:
     ("text", "mistake"),
     [
         ("x: [", "cannot be read"),
+        ("[x]", "must map the names of registries"),
         ("x: 5", "x: has no fields"),
         ("x: {user: a}", "x: unknown field user"),
         ("x: {username: 5}", "x: username has the wrong type"),
