@@ -7,10 +7,22 @@ from pathlib import Path
 
 import pytest
 from clusters import eventually, logs
+from knarr.containerd import full_name
+from knarr.kits.oci import Archive, add_file
 
 from .agent.dockerd import shared
 from .hosts import HostCluster, hosts
 from .test_join_hosts import POD, join
+
+
+def tagged_archive(directory: Path, *names: str) -> Path:
+    """One image under several names. No other test has the same image."""
+    archive = Archive()
+    layer = archive.layer(lambda tar: add_file(tar, "origin", bytes(directory)))
+    for name in names:
+        archive.image(full_name(name), [layer])
+    archive.write(directory / "tagged.tar")
+    return directory / "tagged.tar"
 
 
 @pytest.mark.parametrize(("one", "other"), [("cri", "docker"), ("docker", "cri")])
@@ -30,10 +42,12 @@ def test_an_image_is_shared_between_the_runtimes(one: str, other: str, tmp_path:
             assert done.code == 0, done.err + logs(second)
             done = first.knarr("image", "load", images)
             assert done.code == 0 and "knarr.dev/busybox:1 is on all nodes" in done.err, done.err
+            done = first.knarr("image", "load", tagged_archive(tmp_path, "web:1", "web:latest"))
+            assert done.code == 0 and done.err.count("is on all nodes") == 2, done.err
             first.ok("apply", "-f", "-", stdin=POD)
             first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=60s")
             assert eventually(lambda: first.kubectl("logs", "there").out) == "here\n"
-            done = first.knarr("image", "rm", "knarr.dev/busybox:1")
+            done = first.knarr("image", "rm", "knarr.dev/busybox:1", "web:1", "web:latest")
             assert done.code == 0, done.err
         finally:
             for made in (second, first):

@@ -14,12 +14,12 @@ import asyncio
 import json
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from knarr.client import ApiError, Client, HttpClient, Informer, Resource, load_kubeconfig
+from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, Resource, load_kubeconfig
 from knarr.client.informer import ObjectSink
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
@@ -27,8 +27,11 @@ from knarr.kits.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff
 
 from .errors import AgentError
+from .image_transfers import TransferReporter
 from .node import NODES
-from .stores import ImageStore, store_of
+from .runtime import RuntimeCallError
+from .runtime.disk import read_state
+from .stores import ImageStore, archive_seconds, store_of
 
 if TYPE_CHECKING:
     from .agent import Companion
@@ -40,6 +43,8 @@ NAMESPACE, LIST = "kube-system", "knarr-images"
 EXPORTS_MAX = 4
 """How many nodes are served at the same time; others ask another node, or retry."""
 RETRY_FIRST, RETRY_LAST = 1.0, 30.0
+STALL_SECONDS = 120.0
+"""How long a download that has begun may deliver nothing."""
 
 
 class Entry(NamedTuple):
@@ -68,10 +73,15 @@ class Entry(NamedTuple):
 
 
 def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
-    """Read the list."""
-    data = (config_map or {}).get("data") or {}
-    found = [Entry(**json.loads(text)) for _, text in sorted(data.items())]
-    return [entry._replace(nodes=tuple(entry.nodes)) for entry in found]
+    """Read the list. Entries that are not valid are left out."""
+    found = []
+    for key, text in sorted(((config_map or {}).get("data") or {}).items()):
+        try:
+            name, digest, size, nodes = Entry(**json.loads(text))
+            found.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
+        except (ValueError, TypeError) as error:
+            log.warning("ignoring an invalid entry of the image list: key=%s error=%s", key, error)
+    return found
 
 
 class Known(dict[str, tuple[str, str]]):
@@ -80,7 +90,7 @@ class Known(dict[str, tuple[str, str]]):
     @staticmethod
     def read(path: Path) -> Known:
         """From a file, which earlier versions wrote with names only."""
-        found = json.loads(path.read_text()) if path.exists() else {}
+        found = read_state(path) or {}
         return Known(
             {name: ("", "") for name in found}
             if isinstance(found, list)
@@ -88,13 +98,15 @@ class Known(dict[str, tuple[str, str]]):
         )
 
 
-def verify(path: Path, entry: Entry) -> None:
-    """Raises ArchiveError if an archive does not hold this image."""
+def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
+    """The name under which an archive holds this image: its own, or one of `aliases`. Raises ArchiveError if the
+    archive holds anything else."""
     with read(path) as archive:
         for image in archive.images:
-            if image.name == entry.name and entry.digest in (image.target["digest"], image.config["digest"]):
-                return
-    raise ArchiveError(f"{path} holds another image than {entry.reference}", "load it again")
+            digests = (image.target["digest"], image.config["digest"])
+            if image.name not in (entry.name, *aliases) or entry.digest not in digests:
+                raise ArchiveError(f"{path} holds another image than {entry.reference}", "load it again")
+        return archive.images[0].name
 
 
 Fetch = Callable[[str, str], AsyncIterator[bytes]]
@@ -119,6 +131,8 @@ class LoadedImages:
         self._folder, self._known = folder, folder / "loaded-images.json"
         self._peers, self._fetch, self._tell = peers, fetch, tell
         self._entries: dict[str, Entry] = {}
+        self._keys: Collection[str] = ()
+        self._transfers = TransferReporter(client, node)
         self._exports = 0
         self._changed = asyncio.Event()
 
@@ -130,6 +144,7 @@ class LoadedImages:
         )
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run())
+            tasks.create_task(self._transfers.run())
             await informer.synced.wait()
             backoff = Backoff(RETRY_FIRST, RETRY_LAST)
             while True:
@@ -146,6 +161,7 @@ class LoadedImages:
     def _listed(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
         found = entries(None if event == "DELETED" else config_map)
         self._entries = {entry.name: entry for entry in found}
+        self._keys = () if event == "DELETED" else set(config_map.get("data") or ())
         self._changed.set()
 
     async def _settle(self) -> bool:
@@ -156,71 +172,124 @@ class LoadedImages:
         """
         known = Known.read(self._known)
         wanted = dict(self._entries)
+        self._transfers.retain(wanted)
         if not known and not wanted:
             return True
-        whole, here = True, dict[str, str]()
         try:
             present = await self._store.present()
-            for name in known.keys() - wanted.keys():
+        except AgentError as error:
+            for entry in wanted.values():
+                self._failed(entry, error.message)
+            return False
+        removed_all = await self._remove(known.keys() - wanted.keys(), present, known)
+        # What the node reports is protected from garbage collection, so report it before the transfers.
+        here = {name: each.reference for name, each in wanted.items() if await self._has(each, present, known)}
+        for name in here:
+            known[name] = (wanted[name].digest, await self._store.image_id(name))
+        await self._record(known, here)
+        for entry in wanted.values():
+            if entry.name in here or not entry.is_for(self._node):
+                continue
+            aliases = [each.name for each in wanted.values() if each.digest == entry.digest]
+            try:
+                with self._transfers.attempt(entry.name):
+                    await self._obtain(entry, aliases, here)
+                known[entry.name] = (entry.digest, await self._store.image_id(entry.name))
+            except (AgentError, ApiError, OSError) as error:
+                self._failed(entry, error.message if isinstance(error, AgentError) else str(error))
+                continue
+            here[entry.name] = entry.reference
+            await self._record(known, here)
+        lacking = [name for name, entry in wanted.items() if name not in here and entry.is_for(self._node)]
+        self._transfers.retain(lacking)
+        return removed_all and not lacking
+
+    async def _remove(self, names: Collection[str], present: Collection[str], known: Known) -> bool:
+        """Returns False if one of the images has to stay for now. Docker keeps those that a container uses."""
+        for name in names:
+            if short_id(name) in self._keys:  # its entry is damaged, not removed
+                continue
+            try:
                 if name in present:
                     await self._store.remove(name)
                     log.info("image removed: name=%s", name)
                 del known[name]
-            for entry in wanted.values():
-                if not await self._has(entry, present, known):
-                    if not entry.is_for(self._node):
-                        continue
-                    if not await self._obtain(entry):
-                        whole = False
-                        continue
-                known[entry.name] = (entry.digest, await self._store.image_id(entry.name))
-                here[entry.name] = entry.reference
-        except AgentError as error:
-            log.warning("could not synchronize the cluster's images: error=%s", error.message)
-            whole = False
-        write_atomic(self._known, json.dumps(known).encode())
-        await self._tell(here)
-        return whole
+            except AgentError as error:
+                log.warning("could not remove an image: name=%s error=%s", name, error.message)
+        return known.keys().isdisjoint(names)
+
+    async def _record(self, known: Known, here: Mapping[str, str]) -> None:
+        await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
+        await self._tell(dict(here))
+
+    def _failed(self, entry: Entry, error: str) -> None:
+        if entry.is_for(self._node):
+            log.warning("could not get an image of the cluster: name=%s error=%s", entry.name, error)
+            self._transfers.failed(entry.name, error)
 
     async def _has(self, entry: Entry, present: Mapping[str, str], known: Known) -> bool:
-        """Whether the image with this name is the right one. The list has the digest of its manifest or its id; Docker
-        knows only the id, so the manifest's digest is remembered with it."""
+        """Whether the image with this name is the right one. Docker knows only one of an image's two digests, so
+        the one in the list is remembered with Docker's."""
         if entry.name not in present or present[entry.name] == entry.digest:
             return entry.name in present
         found = await self._store.image_id(entry.name)
         return found == entry.digest or known.get(entry.name) == (entry.digest, found)
 
-    async def _obtain(self, entry: Entry) -> bool:
-        """Fetch an image from any node that has it. Raises AgentError if the runtime refuses it."""
+    async def _obtain(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
+        """aliases: all names with this digest in the list. Nodes are asked by digest, and may send any of them."""
+        source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
+        if source != entry.name:
+            await self._store.tag(source, entry.name)
+            self._changed.set()  # the other name may be new here, and must be recorded too
+
+    async def _copy_from_peer(self, entry: Entry, aliases: Sequence[str]) -> str:
+        """Fetch an image from any node that has it, and return the name that it came with. Raises AgentError."""
         peers = list(await self._peers())
         random.shuffle(peers)
         scratch = self._folder / f"{entry.key}.tar"
+        errors = []
         try:
             for peer in peers:
                 try:
-                    with await asyncio.to_thread(open, scratch, "wb") as file:
-                        async for piece in self._fetch(peer, entry.digest):
-                            await asyncio.to_thread(file.write, piece)
-                    await asyncio.to_thread(verify, scratch, entry)
-                except (ApiError, ArchiveError) as error:
-                    log.info("could not fetch an image from a node: name=%s node=%s error=%s", entry.name, peer, error)
+                    await self._download(peer, entry, scratch)
+                    name = await asyncio.to_thread(verify, scratch, entry, aliases)
+                except NotFound:
                     continue
+                except (ApiError, ArchiveError, TimeoutError) as error:
+                    errors.append(f"{peer}: {str(error) or 'the download stalled'}")
+                    continue
+                self._transfers.step = "unpacking"
                 await self._store.load(scratch)
                 log.info("image fetched: name=%s node=%s", entry.name, peer)
-                return True
+                return name
         finally:
             scratch.unlink(missing_ok=True)
-        return False
+        raise AgentError("; ".join(sorted(errors)) or "no other node has the image")
+
+    async def _download(self, peer: str, entry: Entry, path: Path) -> None:
+        """Raises TimeoutError if the peer stops sending."""
+        self._transfers.step = f"downloading from {peer}"
+        loop = asyncio.get_running_loop()
+        with await asyncio.to_thread(open, path, "wb") as file:
+            async with asyncio.timeout(archive_seconds(entry.size)) as deadline:
+                async for piece in self._fetch(peer, entry.digest):
+                    deadline.reschedule(loop.time() + STALL_SECONDS)
+                    await asyncio.to_thread(file.write, piece)
 
     async def export(self, digest: str) -> AsyncIterator[bytes]:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
-        too many nodes are being served."""
-        entry = next((entry for entry in self._entries.values() if entry.digest == digest), None)
-        if entry is None or not await self._has(entry, await self._store.present(), Known.read(self._known)):
+        too many nodes are being served, RuntimeCallError if the runtime fails."""
+        try:
+            present, known = await self._store.present(), Known.read(self._known)
+            listed = [entry for entry in self._entries.values() if entry.digest == digest]
+            names = [entry.name for entry in listed if await self._has(entry, present, known)]
+        except AgentError as error:
+            raise RuntimeCallError(error.message) from None
+        if not names:
             raise LookupError("this node does not have the image")
         if self._exports >= EXPORTS_MAX:
             raise ValueError("too many nodes are fetching images from this node")
-        return self._pieces(entry.name)
+        return self._pieces(names[0])
 
     async def _pieces(self, name: str) -> AsyncIterator[bytes]:
         self._exports += 1
@@ -260,6 +329,7 @@ async def keep(companion: Companion, reader: Client) -> None:
     try:
         await images.run()
     finally:
+        companion.handlers.export = None
         await store.close()
 
 

@@ -1,28 +1,35 @@
 """Where a node's images are: in containerd or in Docker Engine. `knarr image` and the nodes use both in the same way.
 
-An image has two digests: that of its manifest, which Docker forgets, and that of its configuration, its id. Either may
-be in the cluster's list (`loaded.py`).
+An image has two digests: that of its manifest and that of its configuration. Docker's id is the first with the
+containerd image store, and otherwise the second. Either may be in the cluster's list (`loaded.py`).
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import re
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Protocol
 
 from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
 from knarr.containerd.archive import Archive, read
+from knarr.containerd.images import tag
 
 from .config import AgentConfig
-from .containerd import Containerd, snapshotter
+from .containerd import Containerd
 from .errors import AgentError
 from .runtime import RuntimeCallError
+from .runtime.cri import CALL_SECONDS, CriRuntime
 from .runtime.docker import convert
 from .runtime.docker.engine import Engine, name_path
 
 NAMESPACE = "k8s.io"
 PIECE_BYTES = 1 << 20
+ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
+EXPORT_STALL_SECONDS = 3600.0
+"""Docker assembles a whole archive before it sends the first byte."""
 Progress = Callable[[int], None]
 """Called with the number of bytes sent so far."""
 
@@ -39,7 +46,11 @@ class ImageStore(Protocol):
         ...
 
     async def image_id(self, name: str) -> str:
-        """The digest of an image's configuration."""
+        """The runtime's id of an image."""
+        ...
+
+    async def tag(self, name: str, new_name: str) -> None:
+        """Give an image one more name."""
         ...
 
     async def remove(self, name: str) -> None:
@@ -54,26 +65,41 @@ class ImageStore(Protocol):
 
 
 class ContainerdStore:
-    """The images of Kubernetes in a containerd."""
+    """The images of Kubernetes in a containerd. snapshotter: by default the one that its CRI uses."""
 
-    def __init__(self, endpoint: str, snapshotter: str = "overlayfs") -> None:
+    def __init__(self, endpoint: str, snapshotter: str = "") -> None:
         self._client = Client(endpoint, NAMESPACE, snapshotter)
+        self._runtime = CriRuntime(endpoint)
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        with _refusing("containerd"):
-            return {image.name: image.digest for image in await self._client.load(archive, progress)}
+        async with _calling("containerd", await _load_seconds(archive)):
+            self._client.snapshotter = self._client.snapshotter or await self._cri_snapshotter()
+            images = await self._client.load(archive, progress)
+            await self._runtime.flush_images()
+            return {image.name: image.digest for image in images}
+
+    async def _cri_snapshotter(self) -> str:
+        """The CRI names it only as part of its directory. For one that is elsewhere, the CRI unpacks images again."""
+        filesystem = await self._runtime.image_filesystem()
+        found = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
+        return found[1] if found else "overlayfs"
+
+    async def tag(self, name: str, new_name: str) -> None:
+        async with _calling("containerd"):
+            await tag(self._client, name, new_name)
 
     async def present(self) -> Mapping[str, str]:
-        with _refusing("containerd"):
+        async with _calling("containerd"):
             return {image.name: image.target.digest for image in (await self._client.images.list()).images}
 
     async def image_id(self, name: str) -> str:
-        with _refusing("containerd"):
+        async with _calling("containerd"):
             return (await self._client.image(name)).id
 
     async def remove(self, name: str) -> None:
-        with _refusing("containerd"), contextlib.suppress(NotFound):
-            await self._client.images.delete(name=name, sync=True)
+        async with _calling("containerd"):
+            with contextlib.suppress(NotFound):
+                await self._client.images.delete(name=name, sync=True)
 
     async def export(self, name: str) -> AsyncIterator[bytes]:
         with _refusing("containerd"):
@@ -82,6 +108,7 @@ class ContainerdStore:
 
     async def close(self) -> None:
         await self._client.__aexit__()
+        await self._runtime.close()
 
 
 class DockerStore:
@@ -92,12 +119,15 @@ class DockerStore:
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Docker does not check for which processor an image is, so the archive is read first."""
-        with _refusing("Docker"), read(archive) as found:
-            body = _sent(found, progress)
-            async for line in self._engine.lines("POST", "/images/load", {"quiet": "1"}, body):
-                if "error" in line:
-                    raise RuntimeCallError(line["error"])
-            return {image.name: image.config["digest"] for image in found.images}
+        async with _calling("Docker", await _load_seconds(archive)):
+            with await asyncio.to_thread(read, archive) as found:
+                await self._engine.complete("/images/load", {"quiet": "1"}, _sent(found, progress))
+            await self._engine.flush_images()
+            return {image.name: await self.image_id(image.name) for image in found.images}
+
+    async def tag(self, name: str, new_name: str) -> None:
+        with _refusing("Docker"):
+            await self._engine.tag(name, new_name)
 
     async def present(self) -> Mapping[str, str]:
         with _refusing("Docker"):
@@ -123,7 +153,9 @@ class DockerStore:
 
     async def export(self, name: str) -> AsyncIterator[bytes]:
         with _refusing("Docker"):
-            async for piece in self._engine.stream("GET", f"/images/{name_path(name)}/get"):
+            async for piece in self._engine.stream(
+                "GET", f"/images/{name_path(name)}/get", stall_seconds=EXPORT_STALL_SECONDS
+            ):
                 yield piece
 
     async def close(self) -> None:
@@ -134,10 +166,16 @@ def store_of(config: AgentConfig) -> ImageStore:
     """Where a node's images are."""
     if config.runtime == "docker":
         return DockerStore(Engine(config.docker_endpoint))
-    own = Containerd(config)
-    if config.cri_endpoint:
-        return ContainerdStore(config.cri_endpoint)
-    return ContainerdStore(own.endpoint, snapshotter(own.dir))
+    return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint)
+
+
+def archive_seconds(size: int) -> float:
+    """How long a runtime may take to unpack or to assemble an archive of `size` bytes. It reports no progress."""
+    return ARCHIVE_SECONDS + size / ARCHIVE_BYTES_PER_SECOND_MIN
+
+
+async def _load_seconds(archive: Path) -> float:
+    return archive_seconds((await asyncio.to_thread(archive.stat)).st_size)
 
 
 async def _sent(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
@@ -148,6 +186,17 @@ async def _sent(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
         progress(count)
 
 
+@contextlib.asynccontextmanager
+async def _calling(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
+    """Gives calls a deadline, and converts their errors."""
+    try:
+        with _refusing(who):
+            async with asyncio.timeout(seconds):
+                yield
+    except TimeoutError:
+        raise AgentError(f"{who} did not finish within {seconds:.0f} s", "see its log") from None
+
+
 @contextlib.contextmanager
 def _refusing(who: str) -> Iterator[None]:
     """Converts the errors of both programs."""
@@ -156,6 +205,9 @@ def _refusing(who: str) -> Iterator[None]:
     except ArchiveError as error:
         raise AgentError(str(error), error.hint) from None
     except (Error, RuntimeCallError) as error:
+        if isinstance(error, Error) and error.code == "Unimplemented":
+            message = "images can only be loaded into containerd and Docker, and this node has another runtime"
+            raise AgentError(message, "push the image to a registry") from None
         if isinstance(error, NoSpace) or "no space left on device" in str(error):
             hint = "free some space, for example with `knarr image rm NAME`"
             raise AgentError(f"the disk of {who} is full; nothing was loaded", hint) from None

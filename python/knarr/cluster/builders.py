@@ -23,6 +23,7 @@ from knarr.cluster.images import Say, load, refuse_without_images, refusing
 from knarr.cluster.refusal import Refusal
 
 DOCKER_SECONDS = 2.0
+NO_CLIENT = "install the package docker-cli (docker-ce-cli in Docker's own repository), or buildah"
 NO_BUILDER = "apt-get install docker.io and start it, or apt-get install buildah"
 
 
@@ -61,11 +62,14 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
     refuse_without_images(config)
     if not any((Path(folder) / file).is_file() for file in ("Dockerfile", "Containerfile")):
         raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")
-    if _docker_responds(endpoint(config)):
+    docker_runs = _docker_responds(endpoint(config))
+    if docker_runs and shutil.which("docker") is not None:
         _run("docker", "--host", _url(endpoint(config)), "build", "--tag", name, folder)
         load_from_docker(config, name, nodes, say)
         return
     if shutil.which("buildah") is None:
+        if docker_runs:
+            raise Refusal("Docker is running, but the command `docker` is not installed", NO_CLIENT)
         raise Refusal("there is neither a running Docker nor buildah to build with", NO_BUILDER)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
@@ -75,8 +79,6 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
 
 
 def _docker_responds(where: str) -> bool:
-    if shutil.which("docker") is None:
-        return False
     try:
         asyncio.run(answering(where, seconds=0.0))
     except AgentError:

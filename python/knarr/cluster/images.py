@@ -11,21 +11,25 @@ import os
 import shutil
 import sys
 import tempfile
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
+from knarr.agent.image_transfers import Transfer, transfers_of
 from knarr.agent.loaded import CONFIG_MAPS, LIST, NAMESPACE, Entry, entries
 from knarr.agent.stores import store_of
 from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, Resource, load_kubeconfig
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.containerd import full_name
+from knarr.kits.deadline import Deadline
 
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LOOK_SECONDS = 0.2
+STALL_SECONDS = 120.0
+"""How long to wait while no node makes progress: time for several of their retries."""
 Say = Callable[[str], None]
 
 
@@ -63,17 +67,37 @@ async def spread(config: Config, made: list[Entry], say: Say) -> None:
                 raise Refusal(f"there is no node {name}", "`kubectl get nodes` shows them")
         await write(client, {entry.key: entry.text() for entry in made})
         for entry in made:
-            said = ""
-            while True:
-                waiting, away = missing(entry, await nodes_of(client))
-                if not waiting:
-                    break
-                if said != (said := f"{entry.name}: waiting for {', '.join(waiting)}"):
-                    say(said)
-                await asyncio.sleep(LOOK_SECONDS)
+            away = await wait_for_nodes(entry, lambda: nodes_of(client), say)
             say(f"{entry.name} is on {'its nodes' if entry.nodes else 'all nodes'}")
             if away:
                 say(f"{', '.join(away)} will fetch it once Ready")
+
+
+async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
+    """Wait until the Ready nodes have an image, and return the other nodes that lack it. Raises Refusal with each
+    node's reason once none of them makes progress."""
+    deadline, said = Deadline(STALL_SECONDS), ""
+    # A node ends a stalled attempt itself, so one that goes on is progress. A retry counts once it gets further.
+    longest: dict[tuple[str, str], int] = {}
+    while True:
+        nodes = await list_nodes()
+        waiting, away = missing(entry, nodes)
+        if not waiting:
+            return away
+        transfers = {node["metadata"]["name"]: transfers_of(node) for node in nodes}
+        for name in waiting:
+            for image, transfer in transfers[name].items():
+                longest[name, image] = max(longest.get((name, image), 0), transfer.seconds)
+        deadline.progress((sum(has(node, entry) for node in nodes), sum(longest.values())))
+        states = {name: transfers[name].get(entry.name, Transfer()) for name in waiting}
+        if deadline.expired():
+            reasons = ", ".join(f"{name} ({each.error or 'it reports no progress'})" for name, each in states.items())
+            hint = "the nodes keep trying; see `knarr image ls`, and agent.log on these nodes"
+            raise Refusal(f"{entry.name} did not reach {reasons}", hint)
+        parts = [f"{name} ({why})" if (why := each.error or each.step) else name for name, each in states.items()]
+        if said != (said := f"{entry.name}: waiting for {', '.join(parts)}"):
+            say(said)
+        await asyncio.sleep(LOOK_SECONDS)
 
 
 def missing(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
@@ -107,9 +131,9 @@ def remove(config: Config, names: Sequence[str]) -> None:
         async with administrator(config) as client:
             known = {entry.name: entry for entry in entries(await read(client))}
             for name in names:
-                if full_name(name) not in known:
+                if name not in known and full_name(name) not in known:
                     raise Refusal(f"image {name} was not loaded", "`knarr image ls` shows them")
-            await write(client, {known[full_name(name)].key: None for name in names})
+            await write(client, {known[name if name in known else full_name(name)].key: None for name in names})
 
     asyncio.run(ask())
 
@@ -140,7 +164,7 @@ async def write(client: HttpClient, data: dict[str, str | None]) -> None:
 def has(node: Any, entry: Entry) -> bool:
     """Whether a node reports that it has the image."""
     images = node.get("status", {}).get("images") or []
-    return any(entry.reference in image["names"] for image in images)
+    return any({entry.name, entry.reference} <= set(image["names"]) for image in images)
 
 
 def runs_images(node: Any) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import uuid
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -32,6 +33,7 @@ from .images import Image
 SOCKET = "/run/containerd/containerd.sock"
 LEASE_SECONDS = 3600
 """A lease ends after this time even if its client was killed."""
+RELEASE_SECONDS = 120.0
 
 
 class Client:
@@ -84,9 +86,10 @@ class Client:
             whole = True
         finally:
             self._lease.reset(token)
-            with suppress(NotFound):
+            with suppress(NotFound, TimeoutError):  # the lease expires by itself
                 # After an error, there is something to delete, and it is gone when the caller hears of the error.
-                await self.leases.delete(id=made.lease.id, sync=not whole)
+                async with asyncio.timeout(RELEASE_SECONDS):
+                    await self.leases.delete(id=made.lease.id, sync=not whole)
 
     # Images
 

@@ -172,6 +172,12 @@ async def _unpack(
     await client.snapshots.remove(snapshotter=where, key=key)
 
 
+async def tag(client: Client, name: str, new_name: str) -> None:
+    """Give an image one more name. Raises NotFound."""
+    target = (await client.images.get(name=name)).image.target
+    await _name(client, new_name, {"mediaType": target.media_type, "digest": target.digest, "size": target.size})
+
+
 async def _name(client: Client, name: str, target: Descriptor) -> None:
     image = images_pb2.Image(name=name, target=_descriptor(target))
     try:

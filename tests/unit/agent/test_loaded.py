@@ -3,10 +3,15 @@ nodes."""
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.loaded import Entry, Known, entries, url_of, verify
+from knarr.agent import AgentError
+from knarr.agent.image_transfers import transfers_of
+from knarr.agent.loaded import Entry, Known, LoadedImages, entries, url_of, verify
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.kits.oci import Archive, add_file
@@ -18,6 +23,7 @@ def test_the_list_is_read_as_it_was_written() -> None:
     assert sorted(read) == made
     assert [entry.is_for("n2") for entry in made] == [True, False]
     assert made[0].reference == "a@sha256:1"
+    assert entries({"data": {"a": made[0].text(), "b": "{", "c": "[]"}}) == made[:1]
     assert entries(None) == entries({}) == []
 
 
@@ -49,7 +55,50 @@ def test_an_archive_of_another_node_must_hold_the_image(tmp_path: Path) -> None:
 def test_a_node_knows_the_images_that_an_earlier_version_wrote_down(tmp_path: Path) -> None:
     path = tmp_path / "known.json"
     assert Known.read(path) == {}
+    path.write_text("")  # after a power cut
+    assert Known.read(path) == {}
     path.write_text('["a:1"]')
     assert Known.read(path) == {"a:1": ("", "")}
     path.write_text('{"a:1": ["sha256:1", "sha256:2"]}')
     assert Known.read(path) == {"a:1": ("sha256:1", "sha256:2")}
+
+
+async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A peer sends `web` under its second tag, stalls in the middle of another image, and sends one that is too big."""
+    monkeypatch.setattr("knarr.agent.image_transfers.REPORT_SECONDS", 0.0)
+    archives, listed, fetched = {}, [], []
+    for name in ("r.io/big:1", "r.io/stalls:1", "r.io/web:2"):
+        made = Archive()
+        made.image(name, [], Cmd=[name])
+        made.write(tmp_path / "a.tar")
+        with read(tmp_path / "a.tar") as archive:
+            listed.append(Entry(name, archive.images[0].target["digest"]))
+        archives[listed[-1].digest] = (tmp_path / "a.tar").read_bytes()
+    listed.insert(2, listed[2]._replace(name="r.io/web:1"))
+
+    async def fetch(_peer: str, digest: str) -> AsyncIterator[bytes]:
+        fetched.append(digest)
+        stalls = digest == listed[1].digest
+        monkeypatch.setattr("knarr.agent.loaded.STALL_SECONDS", 0.05 if stalls else 600.0)
+        yield archives[digest]
+        if stalls:
+            await asyncio.Event().wait()
+
+    client, store, tell = AsyncMock(), AsyncMock(), AsyncMock()
+    store.present.return_value, store.image_id.return_value = {}, "sha256:1"
+    store.load.side_effect = [AgentError("the disk is full"), {}]
+    images = LoadedImages(client, "n", store, tmp_path, AsyncMock(return_value=["peer"]), fetch, tell)
+    images._listed("ADDED", {"data": {str(number): entry.text() for number, entry in enumerate(listed)}}, None)
+    assert not await images._settle()
+    assert fetched == list(archives)
+    store.tag.assert_any_await("r.io/web:2", "r.io/web:1")
+    tell.assert_awaited_with({entry.name: entry.reference for entry in listed[2:]})
+
+    patches: asyncio.Queue[dict[str, object]] = asyncio.Queue()
+    client.patch.side_effect = lambda _resource, _name, patch: patches.put_nowait(patch)
+    reporting = asyncio.create_task(images._transfers.run())
+    errors = {name: each.error for name, each in transfers_of(await asyncio.wait_for(patches.get(), 60)).items()}
+    reporting.cancel()
+    assert errors == {"r.io/big:1": "the disk is full", "r.io/stalls:1": "peer: the download stalled"}

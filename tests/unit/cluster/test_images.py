@@ -1,0 +1,67 @@
+"""Goal: `knarr image` waits as long as nodes make progress, and otherwise says what is wrong. Method: Node objects as
+an agent writes them, with a clock that advances by a minute for each list."""
+
+from __future__ import annotations
+
+import functools
+import json
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from knarr.agent.image_transfers import ANNOTATION, Transfer
+from knarr.agent.loaded import Entry
+from knarr.cluster import builders, images
+from knarr.cluster.refusal import Refusal
+from knarr.kits.deadline import Deadline
+
+WEB = Entry("r.io/web:1", "sha256:1")
+
+
+def node(transfer: Transfer | None = None, names: Iterable[str] = ()) -> dict[str, Any]:
+    annotations = {ANNOTATION: json.dumps({WEB.name: transfer._asdict()})} if transfer else {}
+    status = {"conditions": [{"type": "Ready", "status": "True"}], "images": [{"names": list(names)}]}
+    return {"metadata": {"name": "n1", "annotations": annotations}, "status": status}
+
+
+async def wait(states: list[dict[str, Any]], monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Returns what was printed."""
+    monkeypatch.setattr(images, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(images, "Deadline", functools.partial(Deadline, clock=lambda: -60.0 * len(states)))
+
+    async def list_nodes() -> list[Any]:
+        return [states.pop(0)]
+
+    printed: list[str] = []
+    await images.wait_for_nodes(WEB, list_nodes, printed.append)
+    return printed
+
+
+async def test_a_slow_node_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
+    states = [node(Transfer("unpacking", 60 * minute)) for minute in range(30)]
+    states.append(node(names=(WEB.name, WEB.reference)))
+    assert await wait(states, monkeypatch) == ["r.io/web:1: waiting for n1 (unpacking)"]
+
+
+async def test_retries_that_keep_failing_end_the_wait_with_their_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    states = [node(Transfer("unpacking", minute % 2, "the disk is full")) for minute in range(30)]
+    with pytest.raises(Refusal, match=r"r\.io/web:1 did not reach n1 \(the disk is full\)"):
+        await wait(states, monkeypatch)
+
+
+async def test_another_tag_of_the_image_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(Refusal, match="it reports no progress"):
+        await wait([node(names=("r.io/web:2", WEB.reference))] * 30, monkeypatch)
+
+
+def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "Dockerfile").touch()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
+    monkeypatch.setattr(builders, "refuse_without_images", lambda _config: None)
+    monkeypatch.setattr(builders, "_docker_responds", lambda _where: True)
+    with pytest.raises(Refusal, match="the command `docker` is not installed") as caught:
+        builders.build(Mock(), str(tmp_path), "web:1", (), print)
+    assert "docker-cli" in caught.value.hint
