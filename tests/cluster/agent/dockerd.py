@@ -1,4 +1,7 @@
-"""A Docker Engine for tests. It shares nothing with the machine's own: neither data, sockets, bridge nor rules."""
+"""A Docker Engine for tests. It shares nothing with the machine's own: neither data, sockets, bridge nor rules.
+
+DOCKERD_CONFIG is the text of its daemon.json.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from pathlib import Path
 from knarr.agent.cgroups import Cgroups
 from knarr.agent.mounts import unmount_below
 
-START_SECONDS = 30.0
+START_SECONDS = 120.0
 CGROUP = f"/knarr-dockerd-{os.getpid()}"
 """For containers that name no parent of their own."""
 FOLDERS = (Path("/run/docker/plugins"), Path("/run/docker"), Path("/etc/docker"))
@@ -37,7 +40,7 @@ class Dockerd:
         self._new_key = not KEY.exists()
 
     def start(self) -> None:
-        (self.folder / "daemon.json").write_text("{}")
+        (self.folder / "daemon.json").write_text(os.environ.get("DOCKERD_CONFIG", "{}"))
         command = [
             "dockerd",
             f"--config-file={self.folder / 'daemon.json'}",
@@ -49,6 +52,7 @@ class Dockerd:
             f"--containerd-plugins-namespace=knarr-plugins-{os.getpid()}",
             f"--cgroup-parent={CGROUP}",
             f"--live-restore={str(self.live_restore).lower()}",
+            "--exec-opt=native.cgroupdriver=cgroupfs",
             "--bridge=none",
             "--iptables=false",
             "--ip6tables=false",

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 from knarr.agent.errors import AgentError
+from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.docker.engine import Engine
 
 from .dockerd import Dockerd, shared
-from .node import TestNode
+from .node import TestNode, own_docker
 from .test_agent import SLEEP
 
 STRANGER = {"Image": "knarr.dev/busybox:1", "Cmd": ["sleep", "1000"], "HostConfig": {"NetworkMode": "none"}}
@@ -67,6 +68,22 @@ async def test_pods_survive_the_agent_and_docker(dockerd: Dockerd, tmp_path: Pat
     assert [each["Names"] for each in left] == [["/stranger"]]
     await engine.call("DELETE", f"/containers/{stranger}", {"force": "1"})
     await engine.close()
+
+
+async def test_addresses_are_freed_after_a_power_cut_and_a_prune(tmp_path: Path) -> None:
+    engine, state = Engine(shared().endpoint), tmp_path / "agent"
+    async with own_docker(tmp_path) as runtime:
+        dead, pruned = [await runtime.run_sandbox(SandboxSpec(name, "default", name, 0)) for name in ("a", "b")]
+        await engine.call("POST", f"/containers/{dead}/stop", {"t": "0"})
+        await engine.call("DELETE", f"/containers/{pruned}", {"force": "1"})
+        await engine.close()
+        (state / "docker").mkdir(exist_ok=True)
+        for path in (state / "cni/results" / f"{dead}.json", state / "docker/pulled.json"):
+            path.write_bytes(b"")
+        assert await runtime.images() and not (await runtime.sandbox(dead)).ready
+        await runtime.stop_sandbox(dead)
+        new = await runtime.sandbox(await runtime.run_sandbox(SandboxSpec("a", "default", "a", 1)))
+        assert tuple(path.name for path in state.glob("cni/ipam/*/10.*")) == new.ips
 
 
 async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import http.server
 import json
+import re
 import ssl
 import tarfile
 import threading
@@ -18,18 +19,19 @@ from pathlib import Path
 
 import pytest
 from knarr.agent.registries import FILE
+from knarr.agent.runtime import SandboxSpec
 from knarr.cluster.pki import ensure_authority
 from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
-from .node import TestNode, images
+from .node import TestNode, images, own_containerd
 
 LOGIN = "reader:secret"
 
 
 @contextmanager
 def registry(certificate: Path | None = None) -> Iterator[tuple[str, list[str]]]:
-    """(its address, the requests that it received). It has one image, busybox:1. certificate: a file with a certificate
-    and its key, for a registry that is served by HTTPS and wants a login."""
+    """(its address, the requests that it received). It has one image, busybox:1 or cache/mirrored:1. certificate: a
+    file with a certificate and its key, for a registry that is served by HTTPS and wants a login."""
     with tarfile.open(images()) as archive:
         contents = {each.name: archive.extractfile(each).read() for each in archive if each.isfile()}  # type: ignore[union-attr]
     entries = json.loads(contents["index.json"])["manifests"]
@@ -47,7 +49,7 @@ def registry(certificate: Path | None = None) -> Iterator[tuple[str, list[str]]]
                 self.end_headers()
                 return
             path = self.path.partition("?")[0]  # containerd tells a mirror whose images it wants
-            kind, _, name = path.removeprefix("/v2/busybox/").partition("/")
+            kind, _, name = re.sub(r"^/v2/(busybox|cache/mirrored)/", "", path).partition("/")
             digest = image["digest"] if name == "1" else name
             body = contents.get("blobs/" + digest.replace(":", "/"))
             if body is None:
@@ -125,6 +127,20 @@ async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path
             await node.until_ready("p", 30)
             name, password = LOGIN.split(":")
             mirrored = f"example.invalid: {{mirrors: ['https://{address}']}}\n"
+            mirrored += f"other.invalid: {{mirrors: ['https://{address}/cache']}}\n"
             (data / FILE).write_text(f"{address}: {{ca: {ca}, username: {name}, password: {password}}}\n{mirrored}")
             node.run("q", {"image": "example.invalid/busybox:1", **sleep})
             await node.until_ready("q", 30)
+            node.run("r", {"image": "other.invalid/mirrored:1", **sleep})
+            await node.until_ready("r", 30)
+
+
+async def test_images_are_pulled_and_loaded_without_overlayfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As for a data directory inside a container."""
+    monkeypatch.setattr("knarr.agent.containerd.snapshotter", lambda _directory: "native")
+    with registry() as (address, _):
+        async with own_containerd(tmp_path) as runtime:
+            pulled = await runtime.pull_image(f"{address}/busybox:1", None, SandboxSpec("p", "default", "uid", 0))
+            assert await runtime.image(pulled) is not None
+            unpacked = (tmp_path / "agent/containerd/root").glob("io.containerd.snapshotter.v1.*/snapshots/*")
+            assert {path.parents[1].suffix for path in unpacked} == {".native"}

@@ -19,8 +19,11 @@ from knarr.agent.runtime import (
     RuntimeCallError,
     SandboxSpec,
     Security,
+    SELinuxLabel,
 )
-from knarr.agent.runtime.docker import convert
+from knarr.agent.runtime.docker import convert, plugins
+from knarr.agent.runtime.docker.engine import Engine
+from knarr.agent.runtime.docker.unified import apply_unified
 
 HERE = convert.Machine()
 BOX = SandboxSpec("p", "ns", "u", 1, hostname="h", log_directory="/logs", annotations={"a": "b"})
@@ -98,14 +101,68 @@ def test_times(text: str, nanoseconds: int) -> None:
     assert convert.nanoseconds(text) == nanoseconds
 
 
-async def test_a_docker_that_is_too_old_is_named(tmp_path: Path) -> None:
-    body = b'{"Version": "19.03.15", "ApiVersion": "1.40", "MinAPIVersion": "1.12"}'
+async def fake_engine(directory: Path, body: bytes) -> asyncio.Server:
+    """Gives the same response to every request."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nConnection: close\r\n\r\n" % len(body) + body)
         writer.close()
 
-    async with await asyncio.start_unix_server(answer, tmp_path / "docker.sock"):
+    return await asyncio.start_unix_server(answer, directory / "docker.sock")
+
+
+async def test_a_docker_that_is_too_old_is_named(tmp_path: Path) -> None:
+    async with await fake_engine(tmp_path, b'{"Version": "19.03.15", "ApiVersion": "1.40", "MinAPIVersion": "1.12"}'):
         with pytest.raises(AgentError, match=r"Docker 19\.03\.15 is too old: 20\.10 or later is needed"):
             await answering(f"unix://{tmp_path}/docker.sock")
+
+
+@pytest.mark.parametrize("field", [b'"error": "denied"', b'"errorDetail": {"message": "denied"}'])
+async def test_a_failure_among_progress_lines_is_raised(field: bytes, tmp_path: Path) -> None:
+    engine = Engine(f"unix://{tmp_path}/docker.sock")
+    async with await fake_engine(tmp_path, b'{"ApiVersion": "1.48", %s}' % field):
+        with pytest.raises(RuntimeCallError, match="denied"):
+            await engine.complete("/images/create", {})
+    await engine.close()
+
+
+def test_the_systemd_driver_gets_the_name_of_a_slice() -> None:
+    assert convert.parent_for("systemd", "/a.slice/a-pod1.slice") == "a-pod1.slice"
+    assert convert.parent_for("systemd", "/a/pod1") == ""
+    assert convert.parent_for("cgroupfs", "/a/pod1") == "/a/pod1"
+
+
+@pytest.mark.parametrize(
+    ("security", "user"), [(Security(), ""), (Security(group=3), "0:3"), (Security(username="www", group=3), "www:3")]
+)
+def test_the_group_is_kept_without_a_numeric_user(security: Security, user: str) -> None:
+    assert convert.container_document("box", replace(SPEC, security=security), BOX, "", HERE)["User"] == user
+
+
+def test_apparmor_and_selinux_are_passed_on() -> None:
+    security = Security(seccomp="RuntimeDefault", apparmor="Localhost:web", selinux=SELinuxLabel(level="s0:c1,c2"))
+    spec = replace(SPEC, security=security, mounts=(Mount("/in", "/out", True, selinux_relabel=True),))
+    host = convert.container_document("box", spec, BOX, "", HERE)["HostConfig"]
+    assert host["SecurityOpt"] == ["apparmor=web", "label=level:s0:c1,c2"]
+    assert (host["Mounts"], host["Binds"]) == ([], ["/out:/in:ro,Z,rprivate"])
+
+
+def test_unified_settings_go_only_into_the_cgroup_of_the_container(tmp_path: Path) -> None:
+    group = tmp_path / "sys/fs/cgroup/a.slice/docker-c0ffee.scope"
+    for directory in (group / "init.scope", tmp_path / "proc/7"):
+        directory.mkdir(parents=True)
+    (tmp_path / "proc/7/cgroup").write_text("0::/a.slice/docker-c0ffee.scope/init.scope\n")
+    apply_unified("c0ffee", 7, {"memory.oom.group": "1"}, tmp_path)
+    apply_unified("reused-pid", 7, {"memory.swap.max": "0"}, tmp_path)
+    apply_unified("ended", 0, {"memory.swap.max": "0"}, tmp_path)
+    assert {path: path.read_text() for path in tmp_path.rglob("memory.*")} == {group / "memory.oom.group": "1"}
+
+
+async def test_a_cni_plugin_that_hangs_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plugins, "PLUGIN_SECONDS", 0.05)
+    (tmp_path / "a.conflist").write_text('{"plugins": []}')
+    (tmp_path / "loopback").write_text("#!/bin/sh\nexec sleep 600\n")
+    (tmp_path / "loopback").chmod(0o755)
+    with pytest.raises(RuntimeCallError, match="CNI plugin loopback did not finish"):
+        await plugins.Plugins(str(tmp_path), tmp_path, tmp_path).add("box", BOX, "")
