@@ -5,15 +5,15 @@ own containerd. The only exception is fixed by containerd: its shims create sock
 that are hashes of this containerd's address.
 
 The process survives a crash of the agent. The next agent finds it by its command line and adopts it. Containers run
-in shims, so they survive containerd itself.
+in shims, so they survive containerd itself. Its state is cleared at the first start after a reboot.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import json
-import logging
 import os
 import shutil
 import signal
@@ -24,24 +24,32 @@ from pathlib import Path
 from knarr.containerd import Client, Error
 from knarr.kits.oci import Archive, add_file
 from knarr.kits.paths import socket_dir, write_atomic
-from knarr.kits.process import Process, running
-from knarr.kits.tasks import Backoff
+from knarr.kits.process import Process, boot_id, running
+from knarr.kits.tasks import report_healthy, supervise
 
 from .config import AgentConfig
 from .errors import AgentError
+from .mounts import mount_points
 from .paths import cni_bin_dir
 from .runtime import RuntimeCallError
-from .runtime.cri import CriRuntime
+from .runtime.cri import CALL_SECONDS, CriRuntime
+from .runtime.disk import flush_images
+from .runtime_wait import wait_for_cri
 
-log = logging.getLogger(__name__)
-
-START_SECONDS = 20.0
-"""How long a containerd may take until its CRI responds."""
 STOP_SECONDS = 10.0
 NAMESPACE = "k8s.io"
 SHIM_SOCKETS = Path("/run/containerd/s")
 CAP_SYS_RESOURCE = 24
 OVERLAYFS_TYPE = "overlay"
+SYSTEMD_RUNNING = Path("/run/systemd/system")
+DISABLED_PLUGINS = (
+    "io.containerd.internal.v1.tracing",
+    "io.containerd.tracing.processor.v1.otlp",
+    "io.containerd.snapshotter.v1.btrfs",
+    "io.containerd.snapshotter.v1.zfs",
+    "io.containerd.snapshotter.v1.devmapper",
+    "io.containerd.snapshotter.v1.aufs",
+)
 
 
 class Containerd:
@@ -58,6 +66,7 @@ class Containerd:
         self._pid_file = self.dir / "containerd.pid"
         self._process: Process | None = None
         self._stopping = False
+        self._systemd_cgroup: bool | None = None
 
     @property
     def endpoint(self) -> str:
@@ -66,6 +75,8 @@ class Containerd:
     async def start(self) -> None:
         """Adopt the running one, or start one and wait until its CRI responds. Raises AgentError."""
         self._process = self.running()
+        if self._systemd_cgroup is None:  # once: the agent asks for the driver only when it starts
+            await asyncio.to_thread(self._prepare)
         if self._process is None:
             self._spawn()
         else:
@@ -76,33 +87,30 @@ class Containerd:
         except AgentError:
             if self._process is not None:
                 await self._process.stop(STOP_SECONDS)
+            self._process = None
             raise
 
     async def supervise(self) -> None:
         """Restart it whenever it ends; returns after `stop`."""
-        backoff = Backoff(0.2, 10.0)
-        while not self._stopping:
-            process = self._process
-            began = asyncio.get_running_loop().time()
-            if process is not None:
-                await process.ended()
-            if self._stopping:
-                return
-            if asyncio.get_running_loop().time() - began > 60.0:
-                backoff.reset()
-            delay = backoff.next()
-            log.warning("containerd ended, restarting: restart_in_seconds=%s", delay)
-            await asyncio.sleep(delay)
-            try:
-                self._spawn()
-            except AgentError as error:
-                log.error("containerd could not be started: error=%s", error.message)
-                self._process = None
+        # Not critical: a quick restart harms no pod, and the node is not Ready while its runtime stays down.
+        await supervise("containerd", self._run, critical=False)
+
+    async def _run(self) -> None:
+        if self._stopping:
+            return
+        if self._process is None:
+            await self.start()
+            report_healthy()
+        if self._process is not None:
+            await self._process.ended()
+        self._process = None
+        if not self._stopping:
+            raise AgentError(f"containerd ended; {self._last_words()}")
 
     async def stop(self) -> None:
         """Stop the process; shims and containers keep running."""
         self._stopping = True
-        process = self._process or self.running()
+        process = self._process if self._process is not None and self._process.alive() else self.running()
         if process is not None:
             await process.stop(STOP_SECONDS)
         self._process = None
@@ -112,17 +120,39 @@ class Containerd:
     def end_shims(self) -> None:
         """Kill shims of this containerd that it does not know, because it ended while it was starting them, or its data
         was deleted. Blocks."""
-        address = os.fsencode(self.socket)
-        for folder in Path("/proc").glob("[0-9]*"):
-            try:
-                program, *arguments = (folder / "cmdline").read_bytes().split(b"\0")
-                ours = os.path.basename(program).startswith(b"containerd-shim") and address in arguments
-                if ours:
-                    os.kill(int(folder.name), signal.SIGKILL)
-                    self.remove_shim_socket(os.fsdecode(arguments[arguments.index(b"-id") + 1]))
-            except (FileNotFoundError, ProcessLookupError):
-                # It ended by itself.
-                continue
+        for shim, sandbox in self._shims():
+            shim.signal(signal.SIGKILL)
+            self.remove_shim_socket(sandbox)
+
+    def _shims(self) -> list[tuple[Process, str]]:
+        """The running shims of this containerd, each with the id of its sandbox."""
+        found = []
+        for process in running(b"-address", os.fsencode(self.socket)):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+                program, *arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
+                if os.path.basename(program).startswith(b"containerd-shim"):
+                    found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
+        return found
+
+    def _prepare(self) -> None:
+        """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
+        in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
+        if in_use:
+            self._systemd_cgroup = "SystemdCgroup = true" in _read(self.config_file)
+        else:
+            self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
+        record = self.dir / "boot-id"
+        if _read(record) != boot_id():
+            if not in_use:
+                self._clear_state()
+            self.dir.mkdir(parents=True, exist_ok=True)
+            write_atomic(record, boot_id().encode())
+
+    def _clear_state(self) -> None:
+        """Remove what containerd and runc expect a reboot to remove: it names processes that no longer exist."""
+        for directory in (self.dir / "state", self.dir / "runc"):
+            if directory.exists():
+                shutil.rmtree(directory)
 
     def remove_shim_socket(self, sandbox: str) -> None:
         """Remove the socket of a killed shim. Source: containerd's runtime/v2/shim, SocketAddress."""
@@ -156,6 +186,8 @@ class Containerd:
                 stdout=output,
                 stderr=output,
                 cwd="/",
+                # It would report its own start and stop to systemd as those of knarr's unit.
+                env={name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"},
                 start_new_session=True,
                 # The root folder of a container is created with this umask. With a stricter one, only root could enter
                 # it.
@@ -169,20 +201,10 @@ class Containerd:
         self._note(self._process)
 
     async def _answering(self) -> None:
-        runtime = CriRuntime(self.endpoint)
         try:
-            deadline = asyncio.get_running_loop().time() + START_SECONDS
-            while True:
-                try:
-                    await runtime.info()
-                    return
-                except RuntimeCallError as error:
-                    ended = self._process is None or not self._process.alive()
-                    if ended or asyncio.get_running_loop().time() > deadline:
-                        raise AgentError(f"containerd does not respond:  {error}", self._last_words()) from None
-                await asyncio.sleep(0.02)
-        finally:
-            await runtime.close()
+            await wait_for_cri(self.endpoint, self._process)
+        except AgentError as error:
+            raise AgentError(error.message, self._last_words()) from None
 
     async def _sandbox_image(self) -> None:
         """Make sure that the sandbox image exists; no registry has knarr's own. Raises AgentError."""
@@ -197,13 +219,14 @@ class Containerd:
             with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
                 archive = Path(scratch) / "pause.tar"
                 pause_archive(self._config.sandbox_image).write(archive)
-                await load_images(self.endpoint, archive, snapshotter(self.dir))
+                try:
+                    await asyncio.wait_for(load_images(self.endpoint, archive, snapshotter(self.dir)), CALL_SECONDS)
+                except TimeoutError:
+                    raise AgentError("containerd did not load the sandbox image in time", self._last_words()) from None
+            await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
     def _last_words(self) -> str:
-        try:
-            lines = (self.dir / "containerd.log").read_text(errors="replace").splitlines()
-        except FileNotFoundError:
-            lines = []
+        lines = _read(self.dir / "containerd.log").splitlines()
         worst = [
             line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")
         ]
@@ -218,15 +241,16 @@ class Containerd:
             "version = 2",
             f"root = {q(root)}",
             f"state = {q(state)}",
-            'disabled_plugins = ["io.containerd.internal.v1.tracing", "io.containerd.tracing.processor.v1.otlp",'
-            ' "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.zfs",'
-            ' "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.aufs"]',
+            f"disabled_plugins = {q(DISABLED_PLUGINS)}",
             "[grpc]",
             f"  address = {q(str(self.socket))}",
             "[ttrpc]",
             f"  address = {q(str(self.socket) + '.ttrpc')}",
             '[plugins."io.containerd.internal.v1.opt"]',
             f"  path = {q(str(self.dir / 'opt'))}",
+            # NRI is on by default since 2.0, and would take /run/nri/nri.sock from the machine's containerd.
+            '[plugins."io.containerd.nri.v1.nri"]',
+            "  disable = true",
             f"[{cri}]",
             f"  sandbox_image = {q(self._config.sandbox_image)}",
             f"  restrict_oom_score_adj = {q(not has_capability(CAP_SYS_RESOURCE))}",
@@ -243,10 +267,14 @@ class Containerd:
             f"[{cri}.containerd.runtimes.runc]",
             '  runtime_type = "io.containerd.runc.v2"',
             f"[{cri}.containerd.runtimes.runc.options]",
-            "  SystemdCgroup = false",
+            f"  SystemdCgroup = {q(bool(self._systemd_cgroup))}",
             f"  Root = {q(str(self.dir / 'runc'))}",
         ]
         return "\n".join(lines) + "\n"
+
+
+def _read(path: Path) -> str:
+    return path.read_text(errors="replace") if path.exists() else ""
 
 
 def has_capability(number: int) -> bool:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+
+from knarr.kits.deadline import Deadline
+from knarr.kits.process import Process
 
 from .errors import AgentError
 from .runtime import RuntimeCallError
@@ -12,19 +14,15 @@ from .runtime.cri import CriRuntime
 
 STALL_SECONDS = 180.0
 """How long a starting runtime may show no progress."""
-START_SECONDS_MAX = 1800.0
 
 
-async def wait_for_cri(
-    endpoint: str, alive: Callable[[], bool] = lambda: True, progress: Callable[[], object] = lambda: None
-) -> None:
+async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
     """Return once the runtime responds. Raises AgentError with the last error.
 
-    alive(): False once its process has ended. progress(): a value that changes while it is working.
+    process: the runtime's, if known. The wait ends when it does, and is extended while it is busy.
     """
-    runtime = CriRuntime(endpoint)
-    began = changed_at = time.monotonic()
-    seen = progress()
+    runtime, began = CriRuntime(endpoint), time.monotonic()
+    deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
     try:
         while True:
             try:
@@ -34,13 +32,10 @@ async def wait_for_cri(
                 if "Unimplemented" in str(error):
                     hint = 'for containerd, remove "cri" from disabled_plugins in its config.toml, and restart it'
                     raise AgentError(f"the runtime on {endpoint} does not serve CRI v1: {error}", hint) from None
-                now = time.monotonic()
-                if seen != (seen := progress()):
-                    changed_at = now
-                if not alive() or now - changed_at > STALL_SECONDS or now - began > START_SECONDS_MAX:
+                if deadline.expired() or (process is not None and not process.alive()):
                     message = f"the runtime on {endpoint} does not respond: {error}"
                     raise AgentError(message, "start it, or see its log") from None
             # Ask less often as time passes: a slow host needs its processor for the runtime.
-            await asyncio.sleep(min(0.02 + (now - began) / 50, 1.0))
+            await asyncio.sleep(min(0.02 + (time.monotonic() - began) / 50, 1.0))
     finally:
         await runtime.close()
