@@ -11,10 +11,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from knarr.kits.paths import write_atomic
+from knarr.kits.process import boot_id
+from knarr.network import host_ports
+from knarr.network.attachments import LIBCNI_RESULTS
 
 CONFLIST = "10-knarr.conflist"
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-RESULTS = Path("/var/lib/cni/results")
 
 
 def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> dict[str, object]:
@@ -23,7 +24,7 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
     forceAddress: the bridge follows when the node gets another range. mtu: that of the pods' links, or 0 for the
     kernel's default."""
     return {
-        "cniVersion": "0.4.0",
+        "cniVersion": host_ports.CNI_VERSION,
         "name": bridge,
         "plugins": [
             {
@@ -40,7 +41,7 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
                     "ranges": [[{"subnet": cidr}] for cidr in pod_cidrs],
                 },
             },
-            {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True},
+            host_ports.PLUGIN,
         ],
     }
 
@@ -63,12 +64,12 @@ def ranges(conf_dir: Path) -> tuple[str, ...]:
     return tuple(each["subnet"] for (each,) in plugins[0]["ipam"]["ranges"])
 
 
-def recover_after_boot(ipam_dir: Path, network: str, results: Path = RESULTS) -> None:
+def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESULTS) -> None:
     """Release the addresses that pods had before the machine booted. Call it before any sandbox is created.
 
     Without a recorded boot nothing is released, because the pods of an earlier release may still be running.
     """
-    record, boot = ipam_dir / "boot-id", BOOT_ID.read_bytes()
+    record, boot = ipam_dir / "boot-id", boot_id().encode()
     if record.exists():
         if record.read_bytes() == boot:
             return

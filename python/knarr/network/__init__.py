@@ -3,5 +3,5 @@
 Knows: what Services, EndpointSlices and NetworkPolicies mean for packets and names, the syntax of nftables. Does not
 know: containers, controllers. `services.py`, `elements.py` and `policies.py` compute the desired state as values;
 `nft.py` and `dns.py` apply the difference. `claim.py` records which node uses a network namespace. Start reading at
-`proxy.py` and `enforcer.py`, which watch the API.
+`node.py`, which starts a task for each part of the kernel's state.
 """

@@ -8,28 +8,22 @@ It uses netlink, in the network namespace of the current thread. Source: kube-pr
 
 from __future__ import annotations
 
-import os
 import socket
-import struct
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+
+from knarr.network.netlink import ACK, DUMP, NESTED, attribute, attributes, connect, request
 
 Address = tuple[str, int]
 Targets = dict[Address, set[Address]]
 """Endpoints by the address and port that clients use; "" is any address of the node."""
 
-NETFILTER, UDP = 12, 17
+UDP = 17
 GET, DELETE = 0x101, 0x102
-REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
-ERROR, DONE = 2, 3
 ORIGINAL, REPLY = 1, 2  # tuples of a flow
 IP, PROTO = 1, 2  # parts of a tuple
 SOURCE, DESTINATION = 1, 2  # addresses of IP
 NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
-TYPE_MASK, NESTED = 0x3FFF, 0x8000
-RECEIVE_BYTES = 1 << 16
-HEADER = struct.Struct("=IHHII")
-FAMILY = struct.Struct("=BBH")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,11 +67,11 @@ def stale(flow: Flow, wanted: Targets) -> bool:
 
 def forget(wanted: Targets) -> int:
     """Delete the stale flows in the kernel; returns their number. Raises OSError."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER) as kernel:
-        found = [flow for flow in flows(_ask(kernel, GET, DUMP)) if stale(flow, wanted)]
+    with connect() as kernel:
+        found = [flow for flow in flows(request(kernel, GET, DUMP)) if stale(flow, wanted)]
         for flow in found:
             try:
-                list(_ask(kernel, DELETE, ACK, flow.original))
+                list(request(kernel, DELETE, ACK, flow.original))
             except FileNotFoundError:
                 continue  # it timed out just now
     return len(found)
@@ -86,45 +80,17 @@ def forget(wanted: Targets) -> int:
 def flows(entries: Iterable[bytes]) -> Iterator[Flow]:
     """The UDP flows among the kernel's entries, which are given as attributes."""
     for entry in entries:
-        tuples = dict(_attributes(entry))
+        tuples = dict(attributes(entry))
         original, reply = _end(tuples[ORIGINAL], DESTINATION), _end(tuples[REPLY], SOURCE)
         if original is not None and reply is not None:
-            yield Flow(original, reply, _attribute(ORIGINAL | NESTED, tuples[ORIGINAL]))
+            yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]))
 
 
 def _end(value: bytes, which: int) -> Address | None:
     """The source or the destination of a tuple; None if it is not UDP."""
-    parts = dict(_attributes(value))
-    address, proto = dict(_attributes(parts[IP])), dict(_attributes(parts[PROTO]))
+    parts = dict(attributes(value))
+    address, proto = dict(attributes(parts[IP])), dict(attributes(parts[PROTO]))
     if proto[NUMBER][0] != UDP or which not in address:
         return None
     port = proto[SOURCE_PORT if which == SOURCE else DESTINATION_PORT]
     return socket.inet_ntoa(address[which]), int.from_bytes(port)
-
-
-def _attribute(kind: int, value: bytes) -> bytes:
-    return struct.pack("=HH", 4 + len(value), kind) + value
-
-
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    at = 0
-    while at + 4 <= len(data):
-        length, kind = struct.unpack_from("=HH", data, at)
-        yield kind & TYPE_MASK, data[at + 4 : at + length]
-        at += (length + 3) & ~3
-
-
-def _ask(kernel: socket.socket, kind: int, flags: int, attributes: bytes = b"") -> Iterator[bytes]:
-    """The attributes of each message in the response. Raises OSError."""
-    body = FAMILY.pack(socket.AF_INET, 0, 0) + attributes
-    kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
-    while True:
-        data = kernel.recv(RECEIVE_BYTES)
-        while data:
-            length, kind, *_ = HEADER.unpack_from(data)
-            message, data = data[HEADER.size : length], data[(length + 3) & ~3 :]
-            if kind == ERROR and (number := -int(struct.unpack_from("=i", message)[0])):
-                raise OSError(number, os.strerror(number))
-            if kind in (ERROR, DONE):
-                return
-            yield message[FAMILY.size :]

@@ -8,7 +8,8 @@ DOCKER-USER, which is meant for such rules. Source: Docker's "Packet filtering a
 from __future__ import annotations
 
 import shlex
-import subprocess
+
+from knarr.network.links import iptables
 
 CHAIN = "DOCKER-USER"
 COMMENT = "knarr pods"
@@ -44,12 +45,3 @@ def present() -> list[list[str]] | None:
     if listed.returncode != 0:
         return None
     return [shlex.split(line) for line in listed.stdout.splitlines() if f'"{COMMENT}"' in line]
-
-
-def iptables(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """The result of a command; code 127 if it is not installed."""
-    command = ["iptables", "-w", *arguments]
-    try:
-        return subprocess.run(command, capture_output=True, text=True, check=False)
-    except FileNotFoundError as error:
-        return subprocess.CompletedProcess(command, 127, "", str(error))

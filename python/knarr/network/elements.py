@@ -1,8 +1,8 @@
 """Services as nftables elements: a few rules for all Services, and maps that contain the Services as elements.
 
 The rules do not depend on the Services. A packet to a Service finds its chain by (address, protocol, port) in the
-map `services`. The chain `of_N` writes a random number below N into the packet mark, and `pick` finds the (address,
-port) with that number in the map `endpoints`:
+map `services`. The chain `of_N` writes a random number below N into the packet's priority, and `pick` finds the
+(address, port) with that number in the map `endpoints`:
 
     services   10.96.0.5 . tcp . 80                 : goto of_2
     endpoints  10.96.0.5 . tcp . 80 . 0x6b0000      : 10.244.0.7 . 8080
@@ -29,10 +29,14 @@ from typing import NamedTuple, Protocol
 
 from knarr.network.services import Backends, Endpoint, Key, Service, ServicePort, usable
 
-# the upper half of the mark says that we have set it, the lower one which endpoint was chosen. There are special values
-# for external traffic to be masqueraded, and for traffic to this node's own endpoints only
-MARK, MARK_EXTERNAL, MARK_LOCAL = 0x6B0000, 0x6C0000, 0x6D0000
-ENDPOINTS_MAX = 0x1000  # a mark's lower bits that other users of marks (hostPort: 0x2000) leave alone
+# nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
+# priority, because VPNs route by the packet mark. The numbers start at one of these values: for cluster addresses, for
+# external traffic to be masqueraded, and for traffic to this node's own endpoints only.
+NUMBER = "meta priority"
+FIRST, FIRST_EXTERNAL, FIRST_LOCAL = 0x6B0000, 0x6C0000, 0x6D0000
+ENDPOINTS_MAX = 0x1000
+MASQUERADE = 0x4000
+"""The only bit of the packet mark that we use. Other programs leave it alone, because kube-proxy uses it too."""
 
 OUTSIDE = "ip saddr != @cluster fib saddr type != local"
 """Neither a pod of the cluster nor this node itself."""
@@ -66,42 +70,45 @@ class Sources:
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """How to choose one of `count` endpoints. mark: that of the first one. affinity: in seconds, 0 for none. here: how
+    """How to choose one of `count` endpoints. first: the lowest number. affinity: in seconds, 0 for none. here: how
     many of them external clients may reach (those on this node); None for all."""
 
     count: int
-    mark: int = MARK
+    first: int = FIRST
     node_port: bool = False
     affinity: int = 0
     here: int | None = None
 
     @property
     def name(self) -> str:
-        kind = ("node_" if self.node_port else "") + {MARK: "", MARK_EXTERNAL: "masq_", MARK_LOCAL: "local_"}[self.mark]
+        kind = ("node_" if self.node_port else "") + {FIRST: "", FIRST_EXTERNAL: "masq_", FIRST_LOCAL: "local_"}[
+            self.first
+        ]
         mixed = f"_here_{self.here}" if self.here is not None else ""
         return f"{kind}of_{self.count}{mixed}" + (f"_for_{self.affinity}" if self.affinity else "")
 
     @property
     def local(self) -> Choice:
         """The chain for external clients."""
-        return replace(self, count=self.here or 0, mark=MARK_LOCAL, here=None)
+        return replace(self, count=self.here or 0, first=FIRST_LOCAL, here=None)
 
     def rules(self) -> list[str]:
         if self.here is not None:
             outside = f"goto {self.local.name}" if self.here else "drop"
             return [f"{OUTSIDE} {outside}", f"goto {replace(self, here=None).name}"]
-        mark = self.mark
         pick = "pick_node" if self.node_port else "pick"
-        draw = (
-            f"meta mark set numgen random mod {self.count} offset {mark}" if self.count > 1 else f"meta mark set {mark}"
-        )
+        flag = f"meta mark set meta mark | {MASQUERADE:#x}"
+        masquerade = {FIRST: [f"{OUTSIDE} {flag}"], FIRST_EXTERNAL: [flag], FIRST_LOCAL: []}[self.first]
+        number = f"numgen random mod {self.count} offset {self.first}" if self.count > 1 else self.first
+        draw = f"{NUMBER} set {number}"
         if not self.affinity:
-            return [draw, f"goto {pick}"]
+            return [*masquerade, draw, f"goto {pick}"]
         client = "ip saddr . ip daddr . meta l4proto . th dport"
         # Each connection restarts the timeout, so a client that keeps coming keeps its endpoint.
-        remember = f"update @affinity {{ {client} timeout {self.affinity}s : meta mark }}"
+        remember = f"update @affinity {{ {client} timeout {self.affinity}s : {NUMBER} }}"
         return [
-            f"meta mark set {client} map @affinity {remember} jump {pick}",
+            *masquerade,
+            f"{NUMBER} set {client} map @affinity {remember} jump {pick}",
             draw,
             remember,
             f"goto {pick}",
@@ -156,7 +163,7 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering) -> E
             # without endpoints, the filter chain refuses packets to the Service's address
             add(made, "services", f"{address} . {port.protocol} . {port.port}", Draw(service, internal))
         # Addresses that may be this node's own: only the Service's ports are taken there.
-        reached = Draw(service, external, here, MARK if service.external_local else MARK_EXTERNAL)
+        reached = Draw(service, external, here, FIRST if service.external_local else FIRST_EXTERNAL)
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
             if not add(made, "services", key, reached):
                 made.add("refused", key)
@@ -180,7 +187,7 @@ class Draw(NamedTuple):
     service: Service
     chosen: Endpoints
     here: Endpoints | None = None
-    mark: int = MARK
+    first: int = FIRST
 
 
 def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
@@ -189,13 +196,13 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
         return False
     node_port = name == "node_ports"
     here = None if draw.here is None else len(draw.here)
-    chain = Choice(len(draw.chosen), draw.mark, node_port, draw.service.affinity_seconds, here)
+    chain = Choice(len(draw.chosen), draw.first, node_port, draw.service.affinity_seconds, here)
     made.chains |= {chain, replace(chain, here=None)} | ({chain.local} if here else set())
     made.add(name, key, f"goto {chain.name}")
     targets = "node_endpoints" if node_port else "endpoints"
-    for mark, chosen in ((draw.mark, draw.chosen), (MARK_LOCAL, draw.here or [])):
+    for first, chosen in ((draw.first, draw.chosen), (FIRST_LOCAL, draw.here or [])):
         for number, (target, target_port) in enumerate(chosen):
-            made.add(targets, f"{key} . {mark + number:#x}", f"{target} . {target_port}")
+            made.add(targets, f"{key} . {first + number:#x}", f"{target} . {target_port}")
     return True
 
 

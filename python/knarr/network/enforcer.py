@@ -1,4 +1,4 @@
-"""Watches NetworkPolicies, and updates the table `ip knarr-policies` accordingly.
+"""Watches NetworkPolicies, and updates the tables `ip knarr-policies` and `bridge knarr-policies` accordingly.
 
 As long as a cluster has no policy, its nodes watch nothing else for them. From the first one on, each node also watches
 all pods and namespaces, because any of them may be selected.
@@ -8,86 +8,122 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import subprocess
-from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
-from knarr.client import Client, Informer, Resource
-from knarr.client.informer import ObjectSink
-from knarr.network.nft import NftError, PolicyTable
-from knarr.network.policies import Key, State
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch
+from knarr.network import kernel
+from knarr.network.attachments import LocalPod, LocalPods
+from knarr.network.elements import Elements
+from knarr.network.nft import HINT, Nft, PolicyTable
+from knarr.network.policies import INGRESS, Pod, State, pod_at
+from knarr.network.port_guard import PortGuardTable, port_elements
+from knarr.network.reconcile import reconcile
+from knarr.network.watches import NAMESPACES, Record, Watch
 
 log = logging.getLogger("knarr.network")
 
 POLICIES = Resource("networking.k8s.io", "v1", "networkpolicies", "NetworkPolicy")
 PODS = Resource("", "v1", "pods", "Pod")
-NAMESPACES = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
-BRIDGED = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
-"""Whether traffic between pods of one node, which the bridge carries, passes the tables."""
 IDENTITY = ("namespace", "name", "uid", "resourceVersion")
-GATHER_SECONDS = 0.01
-RETRY_SECONDS = 1.0
+SECURE_SECONDS_MAX = 30.0
+
+
+class NetworkError(Exception):
+    """A pod's containers must not start yet."""
 
 
 class Enforcer:
     """Enforces the policies for one node's pods."""
 
-    def __init__(self, client: Client, node: str, table: PolicyTable) -> None:
-        self._client, self._table = client, table
-        self._state = State(node)
-        self._changed = asyncio.Event()
+    def __init__(
+        self, client: Client, record: Record, node: str, nft: Nft, cluster_cidr: str, local: LocalPods
+    ) -> None:
+        self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
+        self._state = state = State(node)
+        self._changed = changed = Latch()
+        self._needs_pods = asyncio.Event()
+        self._waiting: set[asyncio.Event] = set()
+        self._removed = False
+        self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
+        self.pods = Watch(client, PODS, record, changed, state.put_pod, state.remove_pod, known_of)
+        self.namespaces = Watch(
+            client,
+            NAMESPACES,
+            record,
+            changed,
+            lambda item, _warn: state.put_namespace(item),
+            lambda key: state.remove_namespace(key[1]),
+        )
 
     async def run(self) -> None:
         """Watch the API until cancelled."""
-        state = self._state
         async with asyncio.TaskGroup() as tasks:
-            await self._follow(tasks, POLICIES, state.put_policy, state.remove_policy)
-            while not state.policies:
-                self._changed.clear()
-                await asyncio.to_thread(self._table.remove)  # of an earlier process
-                await self._changed.wait()
-            await asyncio.to_thread(filter_bridged)
-            await self._follow(tasks, NAMESPACES, state.put_namespace, lambda key: state.remove_namespace(key[1]))
-            await self._follow(tasks, PODS, state.put_pod, state.remove_pod, known_of)
-            while True:
-                self._changed.clear()
-                await self._apply()
-                await self._changed.wait()
-                await asyncio.sleep(GATHER_SECONDS)
+            tasks.create_task(self.policies.informer.run())
+            await self.policies.informer.synced.wait()
+            tasks.create_task(reconcile(self.step, HINT, self._changed))
+            await self._needs_pods.wait()
+            tasks.create_task(self.namespaces.informer.run())
+            tasks.create_task(self.pods.informer.run())
 
-    async def _apply(self) -> None:
-        wanted = self._state.settle()
+    async def secure_pod(self, uid: str) -> None:
+        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
+        if self.policies.informer.synced.is_set() and not self._state.policies:
+            return
+        sandboxes = {each.sandbox_id for each in self._local.pods() if each.pod["metadata"]["uid"] == uid}
+        if not sandboxes:  # it uses the host's network
+            return
+        applied = asyncio.Event()
+        self._waiting.add(applied)
+        self._changed.set()
         try:
-            touched = await asyncio.to_thread(self._table.apply, wanted)
-        except NftError as error:
-            log.error("nftables refused network policies, loading all again: error=%s", error)
-            await asyncio.sleep(RETRY_SECONDS)
-            self._changed.set()
-        else:
-            if touched:
-                log.info("network policies applied: %d elements changed", touched)
+            await asyncio.wait_for(applied.wait(), SECURE_SECONDS_MAX)
+        except TimeoutError:
+            raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
+        finally:
+            self._waiting.discard(applied)
+        if self._state.policies and not sandboxes <= {each.sandbox_id for each in self._local.attachments()}:
+            raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
 
-    async def _follow(
-        self,
-        tasks: asyncio.TaskGroup,
-        resource: Resource,
-        put: Callable[[dict[str, Any]], object],
-        remove: Callable[[Key], object],
-        keep: Callable[[dict[str, Any]], dict[str, Any]] | None = None,
-    ) -> None:
-        """Keep a part of the state up to date. Returns after the first list."""
+    def _obstacle(self) -> str:
+        for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
+            if not watch.informer.synced.is_set():
+                return f"the API server has not listed the {watch.informer.resource.plural}"
+        return "the kernel has not accepted the rules; see the conditions of the Node"
 
-        def handler(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
-            if event == "DELETED":
-                remove((item["metadata"].get("namespace", ""), item["metadata"]["name"]))
-            elif put(item) is False:
-                return
-            self._changed.set()
+    async def step(self) -> None:
+        """Bring the kernel up to date, and release the pods that waited for it. Raises NftError, OSError."""
+        if self._state.policies:
+            self._needs_pods.set()
+            await self.namespaces.informer.synced.wait()
+            await self.pods.informer.synced.wait()
+        waiting = list(self._waiting)
+        if self._state.policies:
+            self._state.set_running(map(self._running, self._local.pods()))
+            rules = self._state.settle()
+            ports = port_elements(self._local.attachments(), rules.maps.get(INGRESS, {}))
+            await asyncio.to_thread(self._apply, rules, ports)
+        elif not self._removed:
+            await asyncio.to_thread(self._remove)
+        for applied in waiting:
+            applied.set()
 
-        informer = Informer(self._client, resource, ObjectSink(handler, keep=keep))
-        tasks.create_task(informer.run())
-        await informer.synced.wait()
+    def _running(self, local: LocalPod) -> Pod:
+        """Prefers our copy of the Pod, because a change of its labels may have woken us before the agent saw it."""
+        meta = local.pod["metadata"]
+        item = self.pods.sink.objects.get((meta["namespace"], meta["name"]), local.pod)
+        return pod_at(item if item["metadata"]["uid"] == meta["uid"] else local.pod, local.address, here=True)
+
+    def _apply(self, rules: Elements, ports: Elements) -> None:
+        self._removed = False
+        if touched := self._table.apply(rules) + self._ports.apply(ports):
+            log.info("network policies applied: %d elements changed", touched)
+        kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
+
+    def _remove(self) -> None:
+        self._table.remove()
+        self._ports.remove()
+        self._removed = True
 
 
 def known_of(pod: dict[str, Any]) -> dict[str, Any]:
@@ -100,14 +136,3 @@ def known_of(pod: dict[str, Any]) -> dict[str, Any]:
         | {key: [{"ports": each["ports"]} for each in spec.get(key) or () if "ports" in each] for key in ports},
         "status": {key: status[key] for key in ("phase", "podIPs") if key in status},
     }
-
-
-def filter_bridged() -> None:
-    """Let traffic between pods of this node pass the tables, too."""
-    try:
-        if not BRIDGED.exists():
-            subprocess.run(["modprobe", "br_netfilter"], capture_output=True, check=False)
-        if BRIDGED.read_text().strip() != "1":
-            BRIDGED.write_text("1")
-    except OSError as error:
-        log.error("network policies do not apply between pods of this node: br_netfilter is missing: error=%s", error)

@@ -45,7 +45,7 @@ class HealthPorts:
             server.close()
 
     async def apply(self, counts: dict[int, tuple[Key, int]]) -> None:
-        """Answer on these ports and no others. A port that another program uses is tried again with the next change."""
+        """Answer on these ports and no others. A port that another program uses is tried again with the next call."""
         self.counts = counts
         for port in self.servers.keys() - counts.keys():
             self.servers.pop(port).close()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 import os
-import subprocess
 from pathlib import Path
+
+from knarr.network.links import run
 
 log = logging.getLogger("knarr.network")
 
@@ -22,9 +23,8 @@ MODULES = {
 BRIDGE_FILTER = "net.bridge.bridge-nf-call-iptables"
 """Without it, the bridge passes a reply from a pod of the same node on without undoing the Service's DNAT."""
 SYSCTLS = {"net.ipv4.ip_forward": "1", BRIDGE_FILTER: "1"}
-HINT = "install kmod and the modules of the running kernel, and check that /proc/sys is writable"
+HINT = "install kmod and the kernel's modules, run `modprobe br_netfilter`, and check that /proc/sys is writable"
 SYSCTL_DIR = Path("/proc/sys")
-MODPROBE_SECONDS_MAX = 60
 # The defaults of kube-proxy.
 CONNECTIONS_PER_CPU, CONNECTIONS_MIN = 32768, 131072
 
@@ -47,12 +47,9 @@ def sysctl_path(name: str) -> Path:
 
 def load_module(name: str) -> None:
     """Raises OSError."""
-    try:
-        subprocess.run(["modprobe", name], capture_output=True, text=True, check=True, timeout=MODPROBE_SECONDS_MAX)
-    except subprocess.CalledProcessError as error:
-        raise OSError(f"`modprobe {name}` failed: {error.stderr.strip()}") from None
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise OSError(f"`modprobe {name}` failed: {error}") from None
+    done = run("modprobe", name)
+    if done.returncode:
+        raise OSError(f"`modprobe {name}` failed: {done.stderr.strip()}")
 
 
 def raise_connection_limit() -> None:

@@ -1,4 +1,4 @@
-"""Reads and changes the node's links with iproute2, in the network namespace of the current thread.
+"""Runs iproute2 and iptables, in the network namespace of the current thread.
 
 It does not use /sys/class/net, because that shows the network namespace in which it was mounted.
 """
@@ -7,15 +7,44 @@ from __future__ import annotations
 
 import json
 import subprocess
+from collections.abc import Mapping
 from typing import Any
 
 LINK = "knarr-dns"
 """The link with the cluster DNS address. Its alias is the mark of this namespace's node (`claim.py`)."""
+COMMAND_SECONDS_MAX = 60
+
+
+def run(
+    *command: str, stdin: str = "", environment: Mapping[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
+    """The result of a program. Raises OSError if it is not installed or does not end."""
+    try:
+        return subprocess.run(
+            command,
+            input=stdin,
+            env=environment,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            check=False,
+            timeout=COMMAND_SECONDS_MAX,
+        )
+    except subprocess.TimeoutExpired:
+        raise OSError(f"`{' '.join(command)}` did not end within {COMMAND_SECONDS_MAX} s") from None
+
+
+def iptables(*arguments: str) -> subprocess.CompletedProcess[str]:
+    """The result of a command; code 127 if it is not installed."""
+    try:
+        return run("iptables", "-w", *arguments)
+    except FileNotFoundError as error:
+        return subprocess.CompletedProcess(arguments, 127, "", str(error))
 
 
 def ip(*arguments: str, tolerate: str = "") -> None:
     """Raises OSError with ip's message, except for tolerated errors."""
-    done = subprocess.run(["ip", *arguments], capture_output=True, text=True, check=False)
+    done = run("ip", *arguments)
     if done.returncode and not (tolerate and tolerate in done.stderr):
         raise OSError(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
 
@@ -30,19 +59,17 @@ def batch(tool: str, lines: list[str]) -> None:
     message."""
     if not lines:
         return
-    command = [tool, "-force", "-batch", "-"]
-    done = subprocess.run(command, input="\n".join(lines) + "\n", capture_output=True, text=True, check=False)
+    done = run(tool, "-force", "-batch", "-", stdin="\n".join(lines) + "\n")
     if done.returncode:
         raise OSError(f"{tool}: {'; '.join(done.stderr.split(chr(10))).strip('; ')}")
 
 
 def ip_json(*arguments: str, tool: str = "ip") -> list[dict[str, Any]]:
     """The output of ip or bridge; empty if it fails, for example because the name does not exist."""
-    done = subprocess.run([tool, "-json", *arguments], capture_output=True, check=False)
-    text = done.stdout.decode(errors="replace")
-    if done.returncode != 0 or not text.strip():
+    done = run(tool, "-json", *arguments)
+    if done.returncode != 0 or not done.stdout.strip():
         return []
-    return [each for each in json.loads(text) if each]
+    return [each for each in json.loads(done.stdout) if each]
 
 
 def mtu(address: str) -> int:

@@ -11,7 +11,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Sequence
 
-from knarr.network.nft import Nft
+from knarr.network.elements import Elements
+from knarr.network.nft import Nft, Table
 from knarr.network.routes import TUNNEL
 
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
@@ -48,6 +49,26 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
             "}",
         ]
     )
+
+
+class MasqueradeTable(Table):
+    """Keeps the table of a bridge in the kernel."""
+
+    family = "inet"
+
+    def __init__(self, nft: Nft, bridge: str, cluster_cidr: str) -> None:
+        super().__init__(nft)
+        self.name, self._cluster_cidr = bridge, cluster_cidr
+        self._cidrs: Sequence[str] = ()
+
+    def base(self) -> list[str]:
+        return [rules(self.name, self._cidrs, self._cluster_cidr)]
+
+    def configure(self, cidrs: Sequence[str]) -> None:
+        """Raises NftError."""
+        if cidrs != self._cidrs:
+            self._cidrs, self.loaded = cidrs, False
+        self.apply(Elements())
 
 
 def load(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> None:

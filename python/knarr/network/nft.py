@@ -10,17 +10,25 @@ from __future__ import annotations
 import ctypes
 import ctypes.util
 import logging
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
+from functools import cache, cached_property
 
-from knarr.network import conntrack
-from knarr.network.elements import MARK, MARK_EXTERNAL, OUTSIDE, Chain, Difference, Elements, difference
+from knarr.network import conntrack, netlink
+from knarr.network.elements import MASQUERADE, NUMBER, Chain, Difference, Elements, difference
+from knarr.network.nft_monitor import Monitor
 from knarr.network.policies import NAMED
+from knarr.network.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.services import AFFINITY_SECONDS
 
 log = logging.getLogger("knarr.network")
 
 TABLE = "knarr"
-MARK_MASK = 0xFFFF0000
+VERSION_MIN = "1.0.2"
+HINT = f"install nftables {VERSION_MIN} or later, and the modules of the running kernel"
+LOCK = threading.RLock()
+"""libnftables has global state, so only one thread may use it at a time."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
 # unused chains cost little; beyond this number the table is loaded again without them
@@ -31,40 +39,77 @@ class NftError(Exception):
     """The kernel or libnftables refused a change; nothing of it was applied."""
 
 
+@cache
+def library() -> ctypes.CDLL:
+    """Raises NftError."""
+    try:
+        loaded = ctypes.CDLL(ctypes.util.find_library("nftables") or "libnftables.so.1")
+    except OSError as cause:
+        raise NftError(f"libnftables is missing: {cause}") from None
+    loaded.nft_ctx_new.restype = ctypes.c_void_p
+    loaded.nft_ctx_get_error_buffer.restype = ctypes.c_char_p
+    loaded.nft_ctx_get_output_buffer.restype = ctypes.c_char_p
+    return loaded
+
+
 class Nft:
-    """libnftables in this process. Not thread-safe."""
+    """libnftables in this process, in the network namespace of the thread that first uses it. The tables of one
+    namespace share an instance, so that it can tell their changes from those of other programs."""
 
     def __init__(self) -> None:
-        name = ctypes.util.find_library("nftables") or "libnftables.so.1"
-        try:
-            self._library = ctypes.CDLL(name)
-        except OSError as cause:
-            raise NftError(f"libnftables is missing: {cause}") from None
-        self._library.nft_ctx_new.restype = ctypes.c_void_p
-        self._library.nft_ctx_get_error_buffer.restype = ctypes.c_char_p
-        self._library.nft_ctx_get_output_buffer.restype = ctypes.c_char_p
-        self._context = ctypes.c_void_p(self._library.nft_ctx_new(0))
-        self._library.nft_ctx_buffer_error(self._context)
-        self._library.nft_ctx_buffer_output(self._context)
+        self._context = ctypes.c_void_p()
 
-    def run(self, commands: str) -> str:
+    @cached_property
+    def monitor(self) -> Monitor:
+        return Monitor()
+
+    def run(self, commands: str, dry_run: bool = False) -> str:
         """Run commands as one transaction and return their output. Raises NftError."""
-        failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
-        if failed:
-            error: bytes = self._library.nft_ctx_get_error_buffer(self._context)
-            raise NftError(error.decode(errors="replace").strip() or "refused without giving a reason")
-        output: bytes = self._library.nft_ctx_get_output_buffer(self._context)
-        return output.decode()
+        with LOCK:
+            nft = library()
+            if not self._context:
+                self._open(nft)
+            nft.nft_ctx_set_dry_run(self._context, ctypes.c_bool(dry_run))
+            if nft.nft_run_cmd_from_buffer(self._context, commands.encode()):
+                error: bytes = nft.nft_ctx_get_error_buffer(self._context)
+                raise NftError(error.decode(errors="replace").strip() or "refused without giving a reason")
+            output: bytes = nft.nft_ctx_get_output_buffer(self._context)
+            return output.decode(errors="replace")
+
+    def _open(self, nft: ctypes.CDLL) -> None:
+        try:
+            netlink.connect().close()  # if this fails in the library, it ends the process
+        except OSError as cause:
+            raise NftError(f"cannot reach the kernel's netfilter: {cause}") from None
+        self._context = ctypes.c_void_p(nft.nft_ctx_new(0))
+        nft.nft_ctx_buffer_error(self._context)
+        nft.nft_ctx_buffer_output(self._context)
+
+    def remove(self, table: str) -> None:
+        """Delete a table ("ip knarr") if it exists. The kernel need not support its family."""
+        if f"table {table}" in self.run("list tables").splitlines():
+            self.run(f"table {table}\ndelete table {table}")
 
     def close(self) -> None:
-        if self._context:
-            self._library.nft_ctx_free(self._context)
-            self._context = ctypes.c_void_p()
+        with LOCK:
+            if self._context:
+                library().nft_ctx_free(self._context)
+                self._context = ctypes.c_void_p()
+
+
+def probe() -> None:
+    """Check that library and kernel accept the table of Services, without changing anything. Raises NftError."""
+    nft = Nft()
+    try:
+        nft.run("\n".join(base("192.0.2.0/24")), dry_run=True)
+    finally:
+        nft.close()
 
 
 class Table(ABC):
     """A table as this process last wrote it."""
 
+    family = "ip"
     name: str
 
     def __init__(self, nft: Nft) -> None:
@@ -72,6 +117,16 @@ class Table(ABC):
         self.maps: dict[str, dict[str, str]] = {}
         self.chains: set[Chain] = set()
         self.loaded = False
+        self._applied: Elements | None = None
+
+    @property
+    def qualified_name(self) -> str:
+        return f"{self.family} {self.name}"
+
+    def replacement(self, body: str) -> list[str]:
+        """The commands that replace the table by one with these sets and chains."""
+        table = f"table {self.qualified_name}"
+        return [table, f"delete {table}", f"{table} {{{body}}}"]
 
     @abstractmethod
     def base(self) -> list[str]:
@@ -83,7 +138,21 @@ class Table(ABC):
 
     def apply(self, wanted: Elements) -> int:
         """Change the table to `wanted`; returns the number of changed elements. Raises NftError, and then the next call
-        loads the whole table."""
+        loads the whole table. So does the first call after another program has changed it.
+
+        Passing the same object again only checks for that, so it must not be modified in between.
+        """
+        with LOCK:
+            if self.loaded and not self.nft.monitor.is_intact(self.qualified_name):
+                log.warning("another program changed a table, loading it again: table=%s", self.qualified_name)
+                self.loaded = False
+            if self.loaded and wanted is self._applied:
+                return 0
+            count = self._write(wanted)
+            self._applied = wanted
+            return count
+
+    def _write(self, wanted: Elements) -> int:
         if len(self.chains) > len(wanted.chains) + SPARE_CHAINS_MAX:
             self.loaded = False
         if not self.loaded:
@@ -94,26 +163,23 @@ class Table(ABC):
         commands = [] if self.loaded else self.base()
         for name in wanted.maps.keys() - self.maps.keys():
             if declaration := self.declaration(name):
-                commands.append(f"add set ip {self.name} {name} {{ {declaration} }}")
-        commands += commands_of(changes, self.name)
-        try:
+                commands.append(f"add set {self.qualified_name} {name} {{ {declaration} }}")
+        commands += commands_of(changes, self.qualified_name)
+        replaces, self.loaded = not self.loaded, False
+        with self.nft.monitor.own_transaction(self.qualified_name, replaces):
             self.nft.run("\n".join(commands))
-        except NftError:
-            self.loaded = False
-            raise
         self.loaded = True
         self.changed(changes, wanted)
         self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
         self.chains |= wanted.chains
         return len(changes.delete) + len(changes.add)
 
-    @abstractmethod
-    def changed(self, changes: Difference, wanted: Elements) -> None:
+    def changed(self, changes: Difference, wanted: Elements) -> None:  # noqa: B027 (optional)
         """Called after each change, while `maps` still has the elements from before."""
 
     def remove(self) -> None:
         """Delete the table. Does nothing if it does not exist."""
-        self.nft.run(f"table ip {self.name}\ndelete table ip {self.name}")
+        self.nft.remove(self.qualified_name)
         self.loaded = False
 
 
@@ -136,10 +202,15 @@ class ServiceTable(Table):
         if not any(map(conntrack.is_udp, keys)):
             return
         gone = {key: set[conntrack.Address]() for key in conntrack.targets(self.maps)}
-        try:
-            conntrack.forget(gone | conntrack.targets(wanted.maps))
-        except OSError as error:
-            log.warning("could not delete flows to removed endpoints", extra={"error": str(error)})
+        forget_flows(gone | conntrack.targets(wanted.maps))
+
+
+def forget_flows(targets: conntrack.Targets) -> None:
+    """Delete the UDP flows that lead elsewhere. New flows work even if that fails."""
+    try:
+        conntrack.forget(targets)
+    except OSError as error:
+        log.warning("could not delete flows to removed endpoints: error=%s", error)
 
 
 class PolicyTable(Table):
@@ -148,28 +219,28 @@ class PolicyTable(Table):
 
     name = "knarr-policies"
 
+    def __init__(self, nft: Nft, cluster_cidr: str) -> None:
+        super().__init__(nft)
+        self.cluster_cidr = cluster_cidr
+
     def base(self) -> list[str]:
-        text = f"""
-table ip {self.name}
-delete table ip {self.name}
-table ip {self.name} {{
+        # A node would unwrap a pod's packet to our tunnel, and trust the source address inside it.
+        tunneled = f"ip saddr {self.cluster_cidr} udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID}"
+        return self.replacement(f"""
     map ingress {{ type ipv4_addr : verdict; }}
     map egress {{ type ipv4_addr : verdict; }}
     set itself {{ type ipv4_addr . ipv4_addr; }}
 
+    chain input {{ type filter hook input priority filter; {tunneled} drop; }}
     chain forward {{
         type filter hook forward priority filter;
+        {tunneled} drop
         ct state established,related accept
         ip saddr . ip daddr @itself accept
         ip saddr vmap @egress
         ip daddr vmap @ingress
     }}
-}}
-"""
-        return text.strip().splitlines()
-
-    def changed(self, changes: Difference, wanted: Elements) -> None:
-        """Existing connections go on."""
+""")
 
     def declaration(self, name: str) -> str:
         if name.startswith("pods_"):
@@ -178,7 +249,11 @@ table ip {self.name} {{
 
 
 def base(cluster_cidr: str) -> list[str]:
-    """The table without elements, replacing the existing one."""
+    """The table without elements, replacing the existing one.
+
+    `affinity` has a default timeout because nftables 1.0.2 ignores the one in a rule. A pod's packet that conntrack
+    finds invalid is dropped: it would skip NAT, and its receiver would reset the connection.
+    """
     service = "ip daddr . meta l4proto . th dport"
     node = "meta l4proto . th dport"
     target = "ip daddr . th dport"
@@ -187,13 +262,14 @@ table ip {TABLE}
 delete table ip {TABLE}
 table ip {TABLE} {{
     map services {{ typeof {service} : verdict; }}
-    map endpoints {{ typeof {service} . meta mark : {target}; }}
+    map endpoints {{ typeof {service} . {NUMBER} : {target}; }}
     map node_ports {{ typeof {node} : verdict; }}
-    map node_endpoints {{ typeof {node} . meta mark : {target}; }}
+    map node_endpoints {{ typeof {node} . {NUMBER} : {target}; }}
     map affinity {{
-        typeof ip saddr . {service} : meta mark
+        typeof ip saddr . {service} : {NUMBER}
         size 65535
         flags dynamic,timeout
+        timeout {AFFINITY_SECONDS}s
     }}
     map guarded {{ typeof {service} : verdict; }}
     set cluster {{ type ipv4_addr; flags interval; elements = {{ {cluster_cidr} }}; }}
@@ -202,8 +278,8 @@ table ip {TABLE} {{
     set refused_node_ports {{ typeof {node}; }}
     set hairpin {{ type ipv4_addr . ipv4_addr; }}
 
-    chain pick {{ dnat ip to {service} . meta mark map @endpoints; }}
-    chain pick_node {{ dnat ip to {node} . meta mark map @node_endpoints; }}
+    chain pick {{ dnat ip to {service} . {NUMBER} map @endpoints; }}
+    chain pick_node {{ dnat ip to {node} . {NUMBER} map @node_endpoints; }}
     chain services {{
         {service} vmap @services
         ip daddr != 127.0.0.0/8 fib daddr type local {node} vmap @node_ports
@@ -213,16 +289,19 @@ table ip {TABLE} {{
     chain output {{ type nat hook output priority -100; jump services; }}
     chain postrouting {{
         type nat hook postrouting priority srcnat;
+        ct status dnat meta mark & {MASQUERADE:#x} != 0 meta mark set meta mark ^ {MASQUERADE:#x} masquerade
         ct status dnat ip saddr . ip daddr @hairpin masquerade
-        ct status dnat meta mark & {MARK_MASK:#x} == {MARK_EXTERNAL:#x} masquerade
-        ct status dnat meta mark & {MARK_MASK:#x} == {MARK:#x} {OUTSIDE} masquerade
     }}
     chain refuse {{
         ip daddr @addresses reject
         {service} @refused reject
         fib daddr type local {node} @refused_node_ports reject
     }}
-    chain forward {{ type filter hook forward priority -5; ct state new jump refuse; }}
+    chain forward {{
+        type filter hook forward priority -5;
+        ct state invalid ip saddr @cluster meta l4proto tcp drop
+        ct state new jump refuse
+    }}
     chain filter_output {{ type filter hook output priority -5; ct state new jump refuse; }}
     chain input {{ type filter hook input priority -5; ct state new jump refuse; }}
 }}
@@ -230,11 +309,11 @@ table ip {TABLE} {{
     return text.strip().splitlines()
 
 
-def commands_of(changes: Difference, table: str = TABLE) -> list[str]:
+def commands_of(changes: Difference, table: str = f"ip {TABLE}") -> list[str]:
     """A difference in nftables' words: chains first, then what goes, then what comes."""
-    commands = [f"add chain ip {table} {chain.name}" for chain in changes.chains]
+    commands = [f"add chain {table} {chain.name}" for chain in changes.chains]
     for chain in changes.chains:
-        commands += [f"add rule ip {table} {chain.name} {rule}" for rule in chain.rules()]
+        commands += [f"add rule {table} {chain.name} {rule}" for rule in chain.rules()]
     for name, keys in grouped((name, key) for name, key in changes.delete):
         commands += pieces("delete", table, name, keys)
     for name, entries in grouped((name, f"{key} : {value}" if value else key) for name, key, value in changes.add):
@@ -251,6 +330,6 @@ def grouped(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, list[str]]]:
 
 def pieces(verb: str, table: str, name: str, entries: list[str]) -> list[str]:
     return [
-        f"{verb} element ip {table} {name} {{ {', '.join(entries[i : i + ELEMENTS_PER_COMMAND])} }}"
+        f"{verb} element {table} {name} {{ {', '.join(entries[i : i + ELEMENTS_PER_COMMAND])} }}"
         for i in range(0, len(entries), ELEMENTS_PER_COMMAND)
     ]

@@ -21,16 +21,19 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
-from ipaddress import IPv4Network, collapse_addresses, ip_network
+from ipaddress import IPv4Network, collapse_addresses
 from typing import Any, NamedTuple
 
 from knarr.network.elements import Elements
+from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network, parse_port, parse_protocol
 from knarr.pods import selects
 
 Object = dict[str, Any]
 Key = tuple[str, str]
 INGRESS, EGRESS = "ingress", "egress"
 NAMED = "ip daddr . meta l4proto . th dport"
+RULES_MAX = 20_000
+"""Per direction of a policy. Peers and ports multiply, so a small policy could keep a node busy for hours."""
 
 
 class Pod(NamedTuple):
@@ -94,15 +97,24 @@ def short(value: object) -> str:
     return sha256(repr(value).encode()).hexdigest()[:16]
 
 
-def policy_of(item: Object) -> Policy:
-    """Parse a NetworkPolicy."""
+def policy_of(item: Object, warn: Warn = ignore) -> Policy:
+    """Parse a NetworkPolicy. If its rules cannot be used, it still isolates its pods."""
     spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
     types = spec.get("policyTypes") or ["Ingress"]
 
     def rules(direction: str, peers: str) -> tuple[Allowed, ...] | None:
         if direction.capitalize() not in types:
             return None
-        return tuple(allowed_of(rule, peers, namespace) for rule in spec.get(direction) or ())
+        try:
+            allowed = tuple(allowed_of(rule, peers, namespace) for rule in spec.get(direction) or ())
+        except (ValueError, LookupError, TypeError) as error:
+            warn(f"this policy allows no {direction}: {error}")
+            return ()
+        count = sum(len(peer_matches(rule, "")) * len(port_matches(rule)) for rule in allowed)
+        if count > RULES_MAX:
+            warn(f"this policy allows no {direction}: it needs {count} rules, and the limit is {RULES_MAX}")
+            return ()
+        return allowed
 
     return Policy(selected(namespace, None, spec.get("podSelector")), rules(INGRESS, "from"), rules(EGRESS, "to"))
 
@@ -113,9 +125,9 @@ def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:
     for peer in given or ():
         if "ipBlock" in peer:
             block = peer["ipBlock"]
-            network = ip_network(block["cidr"], strict=False)
+            network = parse_network(block["cidr"])
             if isinstance(network, IPv4Network):
-                excepted = [IPv4Network(text, strict=False) for text in block.get("except") or ()]
+                excepted = [IPv4Network(parse_network(text)) for text in block.get("except") or ()]
                 found.append(Block(str(network), tuple(map(str, collapse_addresses(excepted)))))
         else:
             found.append(selected(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
@@ -128,28 +140,39 @@ def selected(namespace: str, namespaces: Object | None, pods: Object | None) -> 
 
 
 def port_of(port: Object) -> Port:
-    protocol, number = port.get("protocol", "TCP").lower(), port.get("port")
+    protocol, number = parse_protocol(port.get("protocol")), port.get("port")
     if number is None:
         return Port(protocol)
     if isinstance(number, str):
+        if not number:
+            raise ValueError("a port has an empty name")
         return Port(protocol, name=number)
-    return Port(protocol, number, port.get("endPort") or number)
+    first, last = parse_port(number), parse_port(port.get("endPort") or number)
+    if last < first:
+        raise ValueError(f"{first}-{last} is not a range of ports")
+    return Port(protocol, first, last)
 
 
-def pod_of(item: Object, node: str) -> Pod | None:
+def pod_of(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
     """Parse a Pod; None if it has no address of its own (yet, or any more)."""
-    meta, spec, status = item["metadata"], item.get("spec") or {}, item.get("status") or {}
-    address = next((each["ip"] for each in status.get("podIPs") or () if ":" not in each["ip"]), "")
+    spec, status = item.get("spec") or {}, item.get("status") or {}
+    addresses = parse_each(parse_address, [each.get("ip", "") for each in status.get("podIPs") or ()], warn)
+    address = next((str(each) for each in addresses if each.version == 4), "")
     if not address or spec.get("hostNetwork") or status.get("phase") in ("Succeeded", "Failed"):
         return None
+    return pod_at(item, address, spec.get("nodeName") == node, warn)
+
+
+def pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
+    """Parse a Pod that has this address, whatever its status says."""
+    meta, spec = item["metadata"], item.get("spec") or {}
     containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
-    ports = tuple(
-        (port["name"], port.get("protocol", "TCP").lower(), port["containerPort"])
-        for container in containers
-        for port in container.get("ports") or ()
-        if port.get("name")
+    ports = parse_each(
+        lambda port: (port["name"], parse_protocol(port.get("protocol")), parse_port(port.get("containerPort"))),
+        [port for container in containers for port in container.get("ports") or () if port.get("name")],
+        warn,
     )
-    return Pod(meta["namespace"], meta.get("labels") or {}, address, spec.get("nodeName") == node, ports)
+    return Pod(meta["namespace"], meta.get("labels") or {}, address, here, ports)
 
 
 @lru_cache(maxsize=4096)
@@ -236,26 +259,47 @@ class State:
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
     _members: dict[Selected, set[Key]] = field(default_factory=dict)
     """The pods of every selection in use; kept up to date by each change."""
+    _running: set[str] = field(default_factory=set)
+    """The addresses of this node's sandboxes. Their pods have the key ("", address)."""
+    _settled: Elements | None = None
 
-    def put_policy(self, item: Object) -> None:
-        self.policies[item["metadata"]["namespace"], item["metadata"]["name"]] = policy_of(item)
+    def put_policy(self, item: Object, warn: Warn = ignore) -> None:
+        self.policies[item["metadata"]["namespace"], item["metadata"]["name"]] = policy_of(item, warn)
+        self._settled = None
 
     def remove_policy(self, key: Key) -> None:
         self.policies.pop(key, None)
+        self._settled = None
 
-    def put_pod(self, item: Object) -> bool:
+    def set_running(self, pods: Iterable[Pod]) -> None:
+        """Take the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
+        them for earlier pods."""
+        running = {pod.address: pod for pod in pods}
+        for address in self._running | running.keys():
+            self._set_pod(("", address), running.get(address))
+        self._running = set(running)
+
+    def _current(self, keys: Iterable[Key]) -> list[Pod]:
+        """These pods, without the API's claims to the addresses of running sandboxes."""
+        return [self.pods[key] for key in keys if not key[0] or self.pods[key].address not in self._running]
+
+    def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
         """Returns whether anything has changed."""
-        key, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node)
+        return self._set_pod((item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node, warn))
+
+    def _set_pod(self, key: Key, pod: Pod | None) -> bool:
         if self.pods.get(key) == pod:
             return False
         if pod is None:
             return self.remove_pod(key)
         self.pods[key] = pod
+        self._settled = None
         for one, members in self._members.items():
             (members.add if self._selects(one, pod) else members.discard)(key)
         return True
 
     def remove_pod(self, key: Key) -> bool:
+        self._settled = None
         for members in self._members.values():
             members.discard(key)
         return self.pods.pop(key, None) is not None
@@ -271,6 +315,7 @@ class State:
             self._forget_by_namespace()
 
     def _forget_by_namespace(self) -> None:
+        self._settled = None
         self._members = {one: members for one, members in self._members.items() if not one.namespaces}
 
     def _selects(self, one: Selected, pod: Pod) -> bool:
@@ -290,12 +335,17 @@ class State:
         return found
 
     def settle(self) -> Elements:
-        """The elements for this node's pods."""
+        """The elements for this node's pods: the same object until something changes."""
+        if self._settled is None:
+            self._settled = self._elements()
+        return self._settled
+
+    def _elements(self) -> Elements:
         rules: dict[str, dict[str, list[Allowed]]] = {INGRESS: defaultdict(list), EGRESS: defaultdict(list)}
         used: set[Selected] = set()
         for _, policy in sorted(self.policies.items()):
             used.add(policy.pods)
-            here = [pod.address for pod in map(self.pods.__getitem__, self.members(policy.pods)) if pod.here]
+            here = [pod.address for pod in self._current(self.members(policy.pods)) if pod.here]
             for direction, allowed in ((INGRESS, policy.ingress), (EGRESS, policy.egress)):
                 if allowed is not None:
                     for address in here:
@@ -311,13 +361,12 @@ class State:
                 made.add("itself", f"{address} . {address}")
         for peer in {peer for rule in needed for peer in rule.peers or () if isinstance(peer, Selected)}:
             used.add(peer)
-            made.maps[peer.name] = dict.fromkeys((self.pods[key].address for key in self.members(peer)), "")
-        for port in {port for rule in needed for port in rule.ports or () if port.name}:
-            made.maps[port.set_name] = {
-                f"{pod.address} . {protocol} . {number}": ""
-                for pod in self.pods.values()
-                for name, protocol, number in pod.ports
-                if (name, protocol) == (port.name, port.protocol)
-            }
+            made.maps[peer.name] = dict.fromkeys((pod.address for pod in self._current(self.members(peer))), "")
+        named = {(port.name, port.protocol): port.set_name for rule in needed for port in rule.ports or () if port.name}
+        made.maps |= {set_name: {} for set_name in named.values()}
+        for pod in self._current(self.pods if named else ()):
+            for name, protocol, number in pod.ports:
+                if (name, protocol) in named:
+                    made.add(named[name, protocol], f"{pod.address} . {protocol} . {number}")
         self._members = {one: members for one, members in self._members.items() if one in used}
         return made

@@ -9,23 +9,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
-from knarr.client import Client, Informer, Resource
-from knarr.client.informer import ObjectSink
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch, describe_error
 from knarr.network.elements import Elements, Numbering, elements_of, merged, owners
 from knarr.network.health import HealthPorts, local_endpoints
-from knarr.network.nft import NftError, ServiceTable
+from knarr.network.nft import HINT, ServiceTable
+from knarr.network.reconcile import reconcile
 from knarr.network.services import Backends, Key, Service, Slice, service_of, slice_of
+from knarr.network.values import Warn
+from knarr.network.watches import NAMESPACES, Record, Watch
 
 log = logging.getLogger("knarr.network")
 
 SERVICES = Resource("", "v1", "services", "Service")
 SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
-NAMESPACES = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
-GATHER_SECONDS = 0.01
-RETRY_SECONDS = 1.0
 
 
 class Names(Protocol):
@@ -39,7 +39,10 @@ class Names(Protocol):
 
 @dataclass(slots=True)
 class State:
-    """Every Service with its endpoints, and the resulting elements."""
+    """Every Service with its endpoints, and the resulting elements.
+
+    taken: the external addresses of a Service that are cluster addresses of others. problems: for Events.
+    """
 
     node: str
     answered_here: frozenset[str] = frozenset()
@@ -49,9 +52,12 @@ class State:
     numbering: dict[Key, Numbering] = field(default_factory=dict)
     elements: dict[Key, Elements] = field(default_factory=dict)
     dirty: set[Key] = field(default_factory=set)
+    taken: dict[Key, list[str]] = field(default_factory=dict)
+    problems: dict[Key, str] = field(default_factory=dict)
+    whole: Elements = field(default_factory=Elements)
 
-    def put_service(self, item: dict[str, Any]) -> None:
-        service = service_of(item)
+    def put_service(self, item: dict[str, Any], warn: Warn) -> None:
+        service = service_of(item, warn)
         if self.services.get(service.key) != service:
             self.services[service.key] = service
             self.dirty.add(service.key)
@@ -60,8 +66,8 @@ class State:
         if self.services.pop(key, None):
             self.dirty.add(key)
 
-    def put_slice(self, item: dict[str, Any]) -> None:
-        new = slice_of(item, self.node)
+    def put_slice(self, item: dict[str, Any], warn: Warn) -> None:
+        new = slice_of(item, self.node, warn)
         old = self.slices.get((new.namespace, new.name))
         if old == new:
             return
@@ -87,26 +93,53 @@ class State:
 
     def settle(self, names: Names | None) -> Elements:
         """Process the changed Services; returns the elements of all Services."""
+        if not self.dirty:
+            return self.whole
+        self._find_taken()
         for key in self.dirty:
-            service = self.services.get(key)
-            behind = self.backends.get(key, Backends())
-            if service is None:
-                self.elements.pop(key, None)
-                self.numbering.pop(key, None)
-                if names:
-                    names.remove(key)
-                continue
-            if names:
-                names.put(service, behind)
-            if self.answered_here.isdisjoint(service.cluster_addresses):
-                self.elements[key] = elements_of(service, behind, self.numbering.setdefault(key, {}))
+            self.elements.pop(key, None)
+            self.problems.pop(key, None)
+            try:
+                self._settle_service(key, names)
+            except Exception as error:
+                log.exception("could not process a Service: key=%s", key)
+                self.problems[key] = f"this Service is ignored: {describe_error(error)}"
         self.dirty.clear()
-        return merged(self.elements[key] for key in owners(self.services) if key in self.elements)
+        self.whole = merged(self.elements[key] for key in owners(self.services) if key in self.elements)
+        return self.whole
+
+    def _find_taken(self) -> None:
+        owner = {address: key for key, service in self.services.items() for address in service.cluster_addresses}
+        owner |= dict.fromkeys(self.answered_here, ("", ""))
+        before, self.taken = self.taken, {}
+        for key, service in self.services.items():
+            for address in service.external_addresses:
+                if owner.get(address, key) != key:
+                    self.taken.setdefault(key, []).append(address)
+        self.dirty |= {key for key in before.keys() | self.taken.keys() if before.get(key) != self.taken.get(key)}
+
+    def _settle_service(self, key: Key, names: Names | None) -> None:
+        service, behind = self.services.get(key), self.backends.get(key, Backends())
+        if service is None:
+            self.numbering.pop(key, None)
+            if names:
+                names.remove(key)
+            return
+        if taken := set(self.taken.get(key, ())):
+            self.problems[key] = f"the external address {min(taken)} is another Service's cluster IP and is ignored"
+            service = replace(
+                service,
+                external_addresses=tuple(each for each in service.external_addresses if each not in taken),
+                guarded=tuple(each for each in service.guarded if each not in taken),
+            )
+        if names:
+            names.put(service, behind)
+        if self.answered_here.isdisjoint(service.cluster_addresses):
+            self.elements[key] = elements_of(service, behind, self.numbering.setdefault(key, {}))
 
 
 class Proxy:
-    """One node's proxy. table: None if there is no network to configure (hollow nodes). names: the cluster's DNS, if it
-    runs here.
+    """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once that has all Services.
 
     answered_here: Service addresses that this node serves itself (cluster DNS), which the table leaves out.
     """
@@ -114,75 +147,47 @@ class Proxy:
     def __init__(
         self,
         client: Client,
+        record: Record,
         node: str,
-        table: ServiceTable | None,
+        table: ServiceTable,
         names: Names | None = None,
         answered_here: frozenset[str] = frozenset(),
     ) -> None:
-        self.client = client
         self.table = table
         self.names = names
-        self.state = State(node, answered_here)
+        self.state = state = State(node, answered_here)
         self.synced = asyncio.Event()
-        self._changed = asyncio.Event()
-        self._waiting = {SERVICES.plural, SLICES.plural}
+        self._changed = Latch()
+        self.services = Watch(client, SERVICES, record, self._changed, state.put_service, state.remove_service)
+        self.slices = Watch(client, SLICES, record, self._changed, state.put_slice, state.remove_slice)
+        self._informers = [self.services.informer, self.slices.informer]
+        if names:
+            namespaces = Watch(
+                client,
+                NAMESPACES,
+                record,
+                self._changed,
+                lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
+                lambda key: names.remove_namespace(key[1]),
+            )
+            self._informers.append(namespaces.informer)
 
     async def run(self) -> None:
         """Watch the API until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            self._follow(tasks, SERVICES, self.state.put_service, self.state.remove_service)
-            self._follow(tasks, SLICES, self.state.put_slice, self.state.remove_slice)
-            if self.names:
-                names = self.names
-                self._follow(
-                    tasks,
-                    NAMESPACES,
-                    lambda item: names.put_namespace(item["metadata"]["name"]),
-                    lambda key: names.remove_namespace(key[1]),
-                )
-            tasks.create_task(self._apply())
+        async with asyncio.TaskGroup() as tasks, HealthPorts() as health:
+            for informer in self._informers:
+                tasks.create_task(informer.run())
+            await self.services.informer.synced.wait()
+            await self.slices.informer.synced.wait()
+            await reconcile(lambda: self.step(health), HINT, self._changed)
 
-    def _follow(self, tasks: asyncio.TaskGroup, resource: Resource, put: Any, remove: Any) -> None:
-        def handler(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
-            if event == "DELETED":
-                meta = item["metadata"]
-                remove((meta.get("namespace", ""), meta["name"]))
-            else:
-                put(item)
-            self._changed.set()
-
-        informer = Informer(self.client, resource, ObjectSink(handler))
-        tasks.create_task(informer.run())
-        tasks.create_task(self._note_synced(informer, resource.plural))
-
-    async def _note_synced(self, informer: Informer, plural: str) -> None:
-        await informer.synced.wait()
-        self._waiting.discard(plural)
-        if not self._waiting:
-            self.synced.set()
-            self._changed.set()
-
-    async def _apply(self) -> None:
-        await self.synced.wait()
-        async with HealthPorts() as health:
-            await self._apply_changes(health)
-
-    async def _apply_changes(self, health: HealthPorts) -> None:
-        while True:
-            await self._changed.wait()
-            await asyncio.sleep(GATHER_SECONDS)
-            self._changed.clear()
-            wanted = self.state.settle(self.names)
-            if self.table is None:
-                continue
-            try:
-                # a large table takes tenths of a second, so do not block the event loop
-                touched = await asyncio.to_thread(self.table.apply, wanted)
-            except NftError as error:
-                log.error("nftables refused a change, loading the whole table again", extra={"error": str(error)})
-                await asyncio.sleep(RETRY_SECONDS)
-                self._changed.set()
-                continue
-            await health.apply(local_endpoints(self.state.services.values(), self.state.backends))
-            if touched:
-                log.info("services applied: %d elements changed", touched)
+    async def step(self, health: HealthPorts) -> None:
+        """Bring DNS and the kernel up to date. Raises NftError."""
+        wanted = self.state.settle(self.names)
+        self.synced.set()
+        self.services.report_conflicts(dict(self.state.problems))
+        # a large table takes tenths of a second, so do not block the event loop
+        touched = await asyncio.to_thread(self.table.apply, wanted)
+        await health.apply(local_endpoints(self.state.services.values(), self.state.backends))
+        if touched:
+            log.info("services applied: %d elements changed", touched)

@@ -7,69 +7,65 @@ removes its routes.
 from __future__ import annotations
 
 import asyncio
-import logging
+from ipaddress import IPv4Network
 from typing import Any
 
-from knarr.client import Client, Informer, Resource
-from knarr.client.informer import ObjectSink
-from knarr.network import docker, kernel, routing
-from knarr.network.routes import Peer, peer_of
-
-log = logging.getLogger("knarr.network")
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch
+from knarr.network import routing
+from knarr.network.reconcile import reconcile
+from knarr.network.routes import VXLAN_PORT, Peer, peer_of, why_unroutable
+from knarr.network.services import Key
+from knarr.network.values import Warn
+from knarr.network.watches import Record, Watch
 
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
-GATHER_SECONDS = 0.05
-LOOK_SECONDS = 10.0
-"""Interval of checks for changes by others."""
+HINT = f"check the link with the node's address; tunnels need the module vxlan and UDP port {VXLAN_PORT}"
 
 
 class PodRoutes:
     """The routes from one node to all others' pods. cluster_cidr: the range of all pods."""
 
-    def __init__(self, client: Client, node: str, cluster_cidr: str) -> None:
-        self._client, self._node, self._cluster_cidr = client, node, cluster_cidr
+    def __init__(self, client: Client, record: Record, node: str, cluster_cidr: str, always_tunnel: bool) -> None:
+        self._node, self._always_tunnel = node, always_tunnel
+        self._cluster = IPv4Network(cluster_cidr, strict=False)
         self._peers: dict[str, Peer] = {}
-        self._changed = asyncio.Event()
+        self._changed = Latch()
         self._clean = False
+        self.nodes = Watch(client, NODES, record, self._changed, self._put, self._remove, known_of)
 
     async def run(self) -> None:
         """Watch the API until cancelled."""
-        informer = Informer(self._client, NODES, ObjectSink(self._handle, keep=known_of))
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(informer.run())
-            await informer.synced.wait()
-            while True:
-                self._changed.clear()
-                try:
-                    await asyncio.to_thread(self._apply, dict(self._peers))
-                except OSError as error:
-                    log.error("could not configure the routes to other nodes' pods: error=%s", error)
-                try:
-                    async with asyncio.timeout(LOOK_SECONDS):
-                        await self._changed.wait()
-                        await asyncio.sleep(GATHER_SECONDS)
-                except TimeoutError:
-                    continue
+            tasks.create_task(self.nodes.informer.run())
+            await self.nodes.informer.synced.wait()
+            await reconcile(self.step, HINT, self._changed)
 
-    def _handle(self, event: str, node: dict[str, Any], _before: dict[str, Any] | None) -> None:
-        name = node["metadata"]["name"]
-        peer = None if event == "DELETED" else peer_of(node)
-        if self._peers.get(name) == peer:
-            return
-        if peer is None:
-            del self._peers[name]
-        else:
+    async def step(self) -> None:
+        """Bring the kernel up to date. Raises OSError."""
+        self.nodes.report_conflicts(await asyncio.to_thread(self._apply, dict(self._peers)))
+
+    def _put(self, node: dict[str, Any], warn: Warn) -> bool:
+        name, peer = node["metadata"]["name"], peer_of(node, warn)
+        before = self._peers.pop(name, None)
+        if peer is not None:
             self._peers[name] = peer
-        self._changed.set()
+        return peer != before
 
-    def _apply(self, peers: dict[str, Peer]) -> None:
-        kernel.configure()
-        docker.let_through(self._cluster_cidr)
+    def _remove(self, key: Key) -> None:
+        self._peers.pop(key[1], None)
+
+    def _apply(self, peers: dict[str, Peer]) -> dict[Key, str]:
+        """Returns a message for each node that gets no route."""
         own = peers.pop(self._node, None)
         if own is None or (not peers and self._clean):
-            return
-        routing.apply(own, list(peers.values()))
+            return {}
+        here = routing.here(own, self._always_tunnel)
+        skipped = {name: why for name, peer in peers.items() if (why := why_unroutable(here, peer, self._cluster))}
+        self._clean = False
+        routing.apply(here, [peer for name, peer in peers.items() if name not in skipped])
         self._clean = not peers
+        return {("", name): f"there is no route to this node's pods: {why}" for name, why in skipped.items()}
 
 
 def known_of(node: dict[str, Any]) -> dict[str, Any]:

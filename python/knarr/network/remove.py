@@ -3,19 +3,21 @@ stops, so that connections survive a restart."""
 
 from __future__ import annotations
 
-from knarr.network import docker, routing
+from knarr.network import firewall, routing
+from knarr.network.dns import DnsTable
 from knarr.network.links import remove_link
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
+from knarr.network.port_guard import PortGuardTable
 
 
 def remove_network() -> None:
     """Delete tables, routes and links of this network namespace. Idempotent. Raises OSError, NftError."""
     nft = Nft()
     try:
-        ServiceTable(nft, "").remove()
-        PolicyTable(nft).remove()
+        for table in (ServiceTable, PolicyTable, PortGuardTable, DnsTable):
+            nft.remove(f"{table.family} {table.name}")
     finally:
         nft.close()
-    docker.remove()
+    firewall.remove()
     routing.remove()
     remove_link()

@@ -3,7 +3,8 @@
 Each node has a range of pod addresses. Traffic to another node's range is routed
 
     through the node's address       if both are on one segment; packets stay unchanged
-    through the VXLAN link           if there are routers in between, which know nothing about pods
+    through the VXLAN link           if there are routers in between, which know nothing about pods, or if the
+                                     cluster always tunnels
 
 The tunnel does not learn addresses by flooding. Instead, there are a route, a neighbour and a forwarding entry for
 each node behind it. All three follow from the Node object, because the hardware address of the remote link is
@@ -23,7 +24,11 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
+from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network
+
 TUNNEL = "knarr-vxlan"
+VXLAN_ID = 107
+VXLAN_PORT = 4789
 TUNNEL_BYTES = 50
 """The overhead of VXLAN per packet: Ethernet, IPv4, UDP and its own header."""
 PROTOCOL = 107
@@ -45,6 +50,7 @@ class Here(NamedTuple):
     ranges: tuple[IPv4Network, ...]
     segment: IPv4Network
     mtu: int
+    always_tunnel: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,16 +63,26 @@ class Entries:
     forwards: Mapping[str, str] = field(default_factory=dict)
 
 
-def peer_of(node: Mapping[str, Any]) -> Peer | None:
+def peer_of(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
     """Parse a Node object; None if it has no IPv4 address or range."""
     spec, status = node.get("spec") or {}, node.get("status") or {}
     cidrs = spec.get("podCIDRs") or ([spec["podCIDR"]] if spec.get("podCIDR") else [])
-    ranges = tuple(IPv4Network(cidr) for cidr in cidrs if ":" not in cidr)
-    for each in status.get("addresses") or []:
-        if each["type"] == "InternalIP" and ":" not in each["address"]:
-            address = IPv4Address(each["address"])
+    ranges = tuple(each for each in parse_each(parse_network, cidrs, warn) if isinstance(each, IPv4Network))
+    internal = [each.get("address", "") for each in status.get("addresses") or [] if each.get("type") == "InternalIP"]
+    for address in parse_each(parse_address, internal, warn):
+        if isinstance(address, IPv4Address):
             return Peer(node["metadata"]["name"], address, ranges) if ranges and not address.is_loopback else None
     return None
+
+
+def why_unroutable(here: Here, peer: Peer, cluster: IPv4Network) -> str:
+    """Why the kernel would reject the routes to this node's pods, or they would divert other traffic; "" if not."""
+    address, segment = peer.address, here.segment
+    edges = (segment.network_address, segment.broadcast_address) if segment.prefixlen < 31 else ()
+    if address.is_unspecified or address.is_multicast or address.is_reserved or address in edges:
+        return f"{address} is not the address of a host"
+    outside = [network for network in peer.ranges if not network.subnet_of(cluster)]
+    return f"{outside[0]} is not a part of the cluster's pod range {cluster}" if outside else ""
 
 
 def hardware_address(address: IPv4Address) -> str:
@@ -86,7 +102,7 @@ def wanted(here: Here, peers: Iterable[Peer]) -> Entries:
         for network in peer.ranges:
             if str(network) in routes or any(network.overlaps(own) for own in here.ranges):
                 continue
-            if peer.address in here.segment:
+            if peer.address in here.segment and not here.always_tunnel:
                 routes[str(network)] = (str(peer.address), "")
                 continue
             gateway, hardware = str(network.network_address), hardware_address(peer.address)

@@ -12,6 +12,8 @@ from knarr.network.routes import (
     PROTOCOL,
     TUNNEL,
     TUNNEL_BYTES,
+    VXLAN_ID,
+    VXLAN_PORT,
     Entries,
     Here,
     Peer,
@@ -22,37 +24,39 @@ from knarr.network.routes import (
 
 log = logging.getLogger("knarr.network")
 
-VXLAN_ID = 107
-VXLAN_PORT = 4789
 
-
-def apply(own: Peer, peers: list[Peer]) -> None:
+def apply(found: Here, peers: list[Peer]) -> None:
     """Configure the kernel's routes from this node to the pods of others. Raises OSError with the tools' message."""
-    found = here(own)
-    if found is None:
-        raise OSError(f"no link in this network namespace has the node's address, {own.address}")
     entries = wanted(found, peers)
     tunnel = ip_json("-details", "address", "show", "dev", TUNNEL)
     if tunnel and not (entries.forwards and is_ours(tunnel[0], found)):
         ip("link", "delete", TUNNEL)
         tunnel = []
     if entries.forwards and not tunnel:
-        make_tunnel(found)
+        try:
+            make_tunnel(found)
+        except OSError:
+            # Nodes of this segment can be reached without it.
+            direct = Entries({network: route for network, route in entries.routes.items() if route[1] != TUNNEL})
+            batch("ip", changes(there(tunnel=False), direct)[0])
+            raise
     for_ip, for_bridge = changes(there(bool(entries.forwards)), entries)
-    batch("ip", for_ip)
-    batch("bridge", for_bridge)
+    try:
+        batch("ip", for_ip)
+    finally:
+        batch("bridge", for_bridge)
     if for_ip or for_bridge:
         log.info("routes to other nodes' pods: changed=%d nodes=%d", len(for_ip), len(peers))
 
 
-def here(own: Peer) -> Here | None:
-    """The segment of the node's address; None if no link has it."""
+def here(own: Peer, always_tunnel: bool) -> Here:
+    """The segment of the node's address. Raises OSError if no link has it."""
     for link in ip_json("-4", "address", "show", "to", f"{own.address}/32"):
         for each in link["addr_info"]:
             if each.get("local") == str(own.address):
                 segment = IPv4Network((own.address, each["prefixlen"]), strict=False)
-                return Here(own.address, own.ranges, segment, link["mtu"])
-    return None
+                return Here(own.address, own.ranges, segment, link["mtu"], always_tunnel)
+    raise OSError(f"no link in this network namespace has the node's address, {own.address}")
 
 
 def is_ours(tunnel: dict[str, Any], found: Here) -> bool:
@@ -61,6 +65,8 @@ def is_ours(tunnel: dict[str, Any], found: Here) -> bool:
     data = tunnel.get("linkinfo", {}).get("info_data", {})
     return (
         data.get("local") == str(found.address)
+        and "UP" in tunnel["flags"]
+        and tunnel["address"] == hardware_address(found.address)
         and tunnel["mtu"] == found.mtu - TUNNEL_BYTES
         and addresses == {str(found.ranges[0].network_address)}
     )
@@ -84,7 +90,10 @@ def make_tunnel(found: Here) -> None:
 def there(tunnel: bool) -> Entries:
     """The kernel's existing entries. tunnel: whether its link exists."""
     routes = {
-        str(IPv4Network(each["dst"])): (each.get("gateway", ""), TUNNEL if each["dev"] == TUNNEL else "")
+        str(IPv4Network(each["dst"].replace("default", "0.0.0.0/0"))): (
+            each.get("gateway", ""),
+            TUNNEL if each.get("dev") == TUNNEL else "",
+        )
         for each in ip_json("-4", "route", "show", "proto", str(PROTOCOL))
     }
     if not tunnel:

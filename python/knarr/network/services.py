@@ -7,14 +7,16 @@ Source: Kubernetes' Service and EndpointSlice API, kube-proxy 1.34 (`pkg/proxy/s
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from ipaddress import ip_address
 from typing import Any
+
+from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network, parse_port, parse_protocol
 
 Object = dict[str, Any]
 Key = tuple[str, str]
 SERVICE_NAME = "kubernetes.io/service-name"
 HEADLESS_LABEL = "service.kubernetes.io/headless"
 PROXY_NAME_LABEL = "service.kubernetes.io/service-proxy-name"
+SOURCE_RANGES_ANNOTATION = "service.beta.kubernetes.io/load-balancer-source-ranges"
 AFFINITY_SECONDS = 10800
 
 
@@ -31,8 +33,8 @@ class ServicePort:
 @dataclass(frozen=True, slots=True)
 class Service:
     """The relevant fields of a Service. addresses: cluster and external ones, which are treated the same; empty if it
-    is headless. balanced: this node is its load balancer. sources: who may use the load balancer's addresses `guarded`;
-    empty for everybody. health_port: where this node says whether it has endpoints; 0 for none."""
+    is headless. balanced: this node is its load balancer. sources: who may use the load balancer's addresses `guarded`.
+    health_port: where this node says whether it has endpoints; 0 for none."""
 
     namespace: str
     name: str
@@ -100,17 +102,19 @@ class Backends:
         return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
 
 
-def service_of(item: Object) -> Service:
+def service_of(item: Object, warn: Warn = ignore) -> Service:
     """Parse a Service object."""
     meta, spec = item["metadata"], item.get("spec", {})
     kind = spec.get("type", "ClusterIP")
     cluster = spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])
     headless = kind != "ExternalName" and cluster[:1] == ["None"]
     ingress = (item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []
-    balancers = tuple(each["ip"] for each in ingress if each.get("ip"))
-    external = [*(spec.get("externalIPs") or []), *balancers]
-    sources = tuple(each.strip() for each in spec.get("loadBalancerSourceRanges") or ())
-    local = spec.get("externalTrafficPolicy") == "Local" and kind in ("NodePort", "LoadBalancer")
+    # A load balancer in the mode Proxy must see the traffic itself.
+    direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
+    balancers = addresses_of(direct, warn)
+    external = [*addresses_of(spec.get("externalIPs"), warn), *balancers]
+    sources = source_ranges(item)
+    local = spec.get("externalTrafficPolicy") == "Local" and (kind in ("NodePort", "LoadBalancer") or bool(external))
     affinity = 0
     if spec.get("sessionAffinity") == "ClientIP":
         config = (spec.get("sessionAffinityConfig") or {}).get("clientIP") or {}
@@ -119,9 +123,9 @@ def service_of(item: Object) -> Service:
     return Service(
         namespace=meta["namespace"],
         name=meta["name"],
-        cluster_addresses=() if headless or kind == "ExternalName" else tuple(cluster),
+        cluster_addresses=() if headless or kind == "ExternalName" else addresses_of(cluster, warn),
         external_addresses=() if headless or kind == "ExternalName" else tuple(dict.fromkeys(external)),
-        ports=tuple(port_of(port) for port in spec.get("ports") or []),
+        ports=parse_each(port_of, spec.get("ports"), warn),
         headless=headless,
         external_name=spec.get("externalName", "") if kind == "ExternalName" else "",
         affinity_seconds=affinity,
@@ -130,26 +134,47 @@ def service_of(item: Object) -> Service:
         publish_not_ready=bool(spec.get("publishNotReadyAddresses")),
         proxied=PROXY_NAME_LABEL not in labels,
         balanced=kind == "LoadBalancer" and not spec.get("loadBalancerClass"),
-        sources=sources,
-        guarded=balancers if sources else (),
+        sources=tuple(map(str, parse_each(parse_network, sources, warn))),
+        guarded=balancers if sources else (),  # also if no range is valid: then nobody is let in
         health_port=(spec.get("healthCheckNodePort") or 0) if local else 0,
     )
 
 
+def addresses_of(texts: list[str] | None, warn: Warn) -> tuple[str, ...]:
+    return tuple(map(str, parse_each(parse_address, texts, warn)))
+
+
+def source_ranges(item: Object) -> list[str]:
+    """Who may use a load balancer; empty for everybody. The field wins over the older annotation."""
+    annotation = (item["metadata"].get("annotations") or {}).get(SOURCE_RANGES_ANNOTATION, "").strip()
+    return item.get("spec", {}).get("loadBalancerSourceRanges") or (annotation.split(",") if annotation else [])
+
+
 def port_of(port: Object) -> ServicePort:
-    protocol = port.get("protocol", "TCP").lower()
-    return ServicePort(port.get("name", ""), protocol, port["port"], port.get("nodePort", 0))
+    """Parse a port of a Service or an EndpointSlice. Raises ValueError."""
+    protocol, number = parse_protocol(port.get("protocol")), parse_port(port.get("port"))
+    node_port = parse_port(port["nodePort"]) if port.get("nodePort") else 0
+    return ServicePort(port.get("name") or "", protocol, number, node_port)
 
 
-def slice_of(item: Object, node: str) -> Slice:
+def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
     """Parse an EndpointSlice object. node: this node's name. Missing conditions have Kubernetes' defaults: ready and
     serving."""
     meta = item["metadata"]
-    ports = [
-        (port.get("name") or "", (port.get("protocol") or "TCP").lower(), port["port"])
-        for port in item.get("ports") or []
-        if port.get("port")
-    ]
+    service = (meta.get("labels") or {}).get(SERVICE_NAME, "")
+    family = {"IPv4": 4, "IPv6": 6}.get(item.get("addressType", "IPv4"), 0)
+    if not family:
+        warn(f"endpoints of the address type {item['addressType']} are ignored; use a Service of type ExternalName")
+        return Slice(meta["namespace"], meta["name"], service, family)
+
+    def address_of(text: str) -> str:
+        address = parse_address(text)
+        if address.version != family:
+            raise ValueError(f"{text!r} is not an IPv{family} address")
+        return str(address)
+
+    numbered = [port for port in item.get("ports") or [] if port.get("port")]
+    ports = [(port.name, port.protocol, port.port) for port in parse_each(port_of, numbered, warn)]
     endpoints = []
     for each in item.get("endpoints") or []:
         conditions = each.get("conditions") or {}
@@ -164,10 +189,9 @@ def slice_of(item: Object, node: str) -> Slice:
                 terminating=bool(conditions.get("terminating")),
                 local=each.get("nodeName") == node,
             )
-            for address in (each.get("addresses") or [])[:1]  # the meaning of other values is undefined
+            # the meaning of further addresses is undefined
+            for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
         ]
-    service = (meta.get("labels") or {}).get(SERVICE_NAME, "")
-    family = 6 if item.get("addressType") == "IPv6" else 4 if item.get("addressType", "IPv4") == "IPv4" else 0
     return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints))
 
 
@@ -180,7 +204,3 @@ def usable(candidates: list[tuple[Endpoint, int]], local: bool) -> list[tuple[En
     here = [each for each in candidates if each[0].local] if local else candidates
     ready = [each for each in here if each[0].ready]
     return ready or [each for each in here if each[0].serving and each[0].terminating]
-
-
-def family_of(address: str) -> int:
-    return ip_address(address).version

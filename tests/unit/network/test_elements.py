@@ -69,7 +69,7 @@ def test_a_node_port_is_masqueraded_unless_its_traffic_stays_here() -> None:
     }
     rules = {chain.name: chain.rules() for chain in here.chains}
     assert rules["node_of_2_here_1"] == [f"{OUTSIDE} goto node_local_of_1", "goto node_of_2"]
-    assert rules["node_local_of_1"] == ["meta mark set 7143424", "goto pick_node"]
+    assert rules["node_local_of_1"] == ["meta priority set 7143424", "goto pick_node"]
     balanced = elements_of(service(external_addresses=("10.0.0.1",), balanced=True), behind, {})
     assert balanced.maps["services"]["10.0.0.1 . tcp . 80"] == "goto masq_of_2_here_1"
     assert {chain.name for chain in balanced.chains} == {"of_2", "masq_of_2", "masq_of_2_here_1", "local_of_1"}
@@ -124,7 +124,7 @@ def test_headless_external_and_foreign_services_have_no_elements() -> None:
 def test_affinity_remembers_the_draw() -> None:
     made = elements_of(service(affinity_seconds=60), backends(Endpoint("10.244.0.2"), Endpoint("10.244.0.3")), {})
     assert made.chains == {Choice(2, affinity=60)}
-    rules = Choice(2, affinity=60).rules()
+    _masquerade, *rules = Choice(2, affinity=60).rules()
     assert rules[0].endswith(f"map @affinity {rules[2]} jump pick") and rules[-1] == "goto pick"
     assert rules[2].startswith("update @affinity") and "timeout 60s" in rules[2]
 
@@ -221,7 +221,8 @@ def test_commands_delete_before_they_add() -> None:
     )
     assert commands_of(changes) == [
         "add chain ip knarr of_2",
-        "add rule ip knarr of_2 meta mark set numgen random mod 2 offset 7012352",
+        f"add rule ip knarr of_2 {OUTSIDE} meta mark set meta mark | 0x4000",
+        "add rule ip knarr of_2 meta priority set numgen random mod 2 offset 7012352",
         "add rule ip knarr of_2 goto pick",
         "delete element ip knarr services { a }",
         "add element ip knarr services { a : goto of_2 }",

@@ -66,27 +66,27 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     dns: the Service address at which this node answers DNS queries; "" if pods do that.
     """
 
-    async def network(_companion: Companion) -> None:
+    async def network(companion: Companion) -> None:
+        from knarr.agent.node import pod_cidrs
         from knarr.client import HttpClient, load_kubeconfig
-        from knarr.network.dns import ClusterDns, ensure_link
-        from knarr.network.enforcer import Enforcer
-        from knarr.network.nft import Nft, PolicyTable, ServiceTable
-        from knarr.network.proxy import Proxy
-        from knarr.network.reach import PodRoutes
+        from knarr.network.node import NetworkConfig, NodeNetwork
 
-        names = None
-        if dns:
-            names = ClusterDns(config.cluster_domain, Path(config.resolv_conf))
-            ensure_link(dns)
-            names.listen(dns)
-        table = ServiceTable(Nft(), config.cluster_cidr)
+        settings = NetworkConfig(
+            node_name=config.node_name,
+            cluster_cidr=config.cluster_cidr,
+            bridge=config.bridge,
+            own_network=config.own_network,
+            pod_routing=config.pod_routing,
+            cluster_domain=config.cluster_domain,
+            resolv_conf=config.resolv_conf,
+            cni_dir=config.cni_dir,
+            cni_bin_dirs=config.cni_bin_dirs,
+            dns_address=dns,
+        )
         async with HttpClient(load_kubeconfig(proxy_kubeconfig)) as client:
-            proxy = Proxy(client, config.node_name, table, names, frozenset({dns} if dns else ()))
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(proxy.run())
-                if config.own_network:
-                    tasks.create_task(PodRoutes(client, config.node_name, config.cluster_cidr).run())
-                    tasks.create_task(Enforcer(client, config.node_name, PolicyTable(Nft())).run())
+            await NodeNetwork(
+                settings, client, record=log.warning, pod_cidrs=lambda: pod_cidrs(companion.node()), pods=list
+            ).run()
 
     async def images(companion: Companion) -> None:
         from knarr.agent.loaded import keep

@@ -1,0 +1,89 @@
+"""How each pod of this node is attached to the bridge, from the recorded results of the CNI plugins."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+from ipaddress import IPv4Interface
+from pathlib import Path
+from typing import NamedTuple
+
+from knarr.network.services import Object
+
+LIBCNI_RESULTS = Path("/var/lib/cni/results")
+POD_LINK = "eth0"
+
+
+class LocalPod(NamedTuple):
+    """A Pod object with its running sandbox. The agent knows the addresses before the API does."""
+
+    pod: Object
+    sandbox_id: str
+    ips: tuple[str, ...]
+
+    @property
+    def address(self) -> str:
+        """Its own IPv4 address; "" in the host's network."""
+        return "" if self.pod["spec"].get("hostNetwork") else next((ip for ip in self.ips if ":" not in ip), "")
+
+
+class Attachment(NamedTuple):
+    """link: the node's end of the pod's veth pair. mac, netns: of the pod's end. gateway: the bridge's address.
+    port_mappings, result: in the plugins' format."""
+
+    sandbox_id: str
+    link: str
+    mac: str
+    netns: str
+    address: str
+    gateway: IPv4Interface
+    bridge_mac: str
+    port_mappings: list[Object]
+    result: Object
+
+
+def attachment_of(sandbox_id: str, record: Object) -> Attachment:
+    """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError if it is incomplete."""
+    result = record["result"]
+    bridge, outer, inner = result["interfaces"]
+    (assigned,) = (each for each in result["ips"] if ":" not in each["address"])
+    address = IPv4Interface(assigned["address"])
+    return Attachment(
+        sandbox_id=sandbox_id,
+        link=outer["name"],
+        mac=inner["mac"],
+        netns=inner["sandbox"],
+        address=str(address.ip),
+        gateway=IPv4Interface((assigned["gateway"], address.network.prefixlen)),
+        bridge_mac=bridge["mac"],
+        port_mappings=record.get("ports") or (record.get("capabilityArgs") or {}).get("portMappings") or [],
+        result=result,
+    )
+
+
+class LocalPods:
+    """The pods on this node's bridge. cni_dir: the agent's CNI directory."""
+
+    def __init__(self, pods: Callable[[], Iterable[LocalPod]], bridge: str, cni_dir: Path) -> None:
+        self._pods, self._bridge, self._cni_dir = pods, bridge, cni_dir
+        self._attachments: dict[str, Attachment] = {}
+
+    def pods(self) -> list[LocalPod]:
+        return [pod for pod in self._pods() if pod.address]
+
+    def attachments(self) -> list[Attachment]:
+        """Those that have a record. Each record is read once."""
+        found = (self._attachments.get(pod.sandbox_id) or self._read(pod.sandbox_id) for pod in self.pods())
+        self._attachments = {each.sandbox_id: each for each in found if each is not None}
+        return list(self._attachments.values())
+
+    def _read(self, sandbox_id: str) -> Attachment | None:
+        for path in (
+            LIBCNI_RESULTS / f"{self._bridge}-{sandbox_id}-{POD_LINK}",
+            self._cni_dir / "results" / f"{sandbox_id}.json",
+        ):
+            try:
+                return attachment_of(sandbox_id, json.loads(path.read_bytes()))
+            except (OSError, LookupError, ValueError):
+                continue  # the other runtime's, or the sandbox is being set up or removed
+        return None

@@ -1,0 +1,87 @@
+"""Lets the cluster's own traffic through an iptables firewall that denies by default, such as ufw.
+
+Accepting a packet in a table of our own does not help, because a drop in any table is final. So the rules go into the
+firewall's chains, after the operator's rules and before the default: an explicit deny still holds. Of the host's own
+ports, pods get only cluster DNS and the API.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Mapping, Sequence
+
+from knarr.kits.paths import short_id
+from knarr.network import docker
+from knarr.network.elements import MASQUERADE
+from knarr.network.links import iptables, run
+
+log = logging.getLogger("knarr.network")
+
+CHAINS = ("INPUT", "FORWARD")
+OURS = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
+"""Rules are recognized by a hash in their comment, because iptables does not list them as they were written."""
+DEFAULT_DENY = re.compile(r'-A \S+ (-m comment --comment ("[^"]*"|\S+) )?-j (DROP|REJECT|ufw-after-\S+)( |$)')
+
+Matches = Mapping[str, Sequence[str]]
+"""The packets to accept, by chain."""
+
+
+def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
+    """bridge: "" if the runtime has a network of its own. The addresses are those of the Services, or ""."""
+    from_pods = f"-s {cluster_cidr} -i {bridge}" if bridge else f"-s {cluster_cidr}"
+    services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]
+    return {
+        "INPUT": [
+            f"-s {cluster_cidr} -m conntrack --ctstate RELATED,ESTABLISHED",
+            *(f"{from_pods} -m conntrack --ctorigdst {address} --ctorigdstport {port}" for address, port in services),
+        ],
+        "FORWARD": [
+            f"-s {cluster_cidr}",
+            f"-d {cluster_cidr}",
+            f"-m mark --mark {MASQUERADE:#x}/{MASQUERADE:#x}",  # a node port whose endpoint is not in the pod network
+        ],
+    }
+
+
+def changes(listed: str, desired: Matches) -> list[str]:
+    """The commands that put our rules in their place, given the output of `iptables -S`. A chain that accepts by
+    default gets none."""
+    lines, commands = listed.splitlines(), []
+    for chain in CHAINS:
+        rules = [line for line in lines if line.startswith(f"-A {chain} ")]
+        ours = {index: found[1] for index, rule in enumerate(rules) if (found := OURS.search(rule))}
+        others = [rule for index, rule in enumerate(rules) if index not in ours]
+        position = next((index for index, rule in enumerate(others) if DEFAULT_DENY.match(rule)), len(others))
+        denies = position < len(others) or f"-P {chain} DROP" in lines
+        placed = dict(enumerate(desired.get(chain, ()) if denies else (), position))
+        if ours != {index: short_id(match) for index, match in placed.items()}:
+            commands += [rules[index].replace("-A", "-D", 1) for index in ours]
+            commands += [
+                f'-I {chain} {index + 1} {match} -m comment --comment "knarr rule {short_id(match)}" -j ACCEPT'
+                for index, match in placed.items()
+            ]
+    return commands
+
+
+def apply(desired: Matches, cluster_cidr: str) -> None:
+    """Does nothing on a host that does not use iptables. Raises OSError."""
+    listed = iptables("-S").stdout
+    _commit(changes(listed, desired))
+    if f"-N {docker.CHAIN}\n" in listed:
+        docker.let_through(cluster_cidr)
+
+
+def remove() -> None:
+    """Remove our rules. Idempotent. Raises OSError."""
+    _commit(changes(iptables("-S").stdout, {}))
+    docker.remove()
+
+
+def _commit(commands: list[str]) -> None:
+    if not commands:
+        return
+    done = run("iptables-restore", "--wait", "--noflush", stdin="\n".join(["*filter", *commands, "COMMIT\n"]))
+    if done.returncode:
+        raise OSError(f"could not change the firewall's rules for pods: {done.stderr.strip()}")
+    log.info("firewall rules for pods: changed=%d", len(commands))

@@ -1,0 +1,73 @@
+"""Restores the iptables rules of hostPorts after a flush, by running the CNI plugin portmap again."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import shutil
+import time
+from collections.abc import Sequence
+
+from knarr.network.attachments import POD_LINK, Attachment
+from knarr.network.links import iptables, links, run
+
+log = logging.getLogger("knarr.network")
+
+PLUGIN = {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True}
+CNI_VERSION = "0.4.0"
+TEARDOWN_SECONDS = 1.0
+"""A sandbox that is being stopped loses its rules first, and usually its link within this time."""
+
+
+class HostPorts:
+    """network: the name in the CNI configuration. bin_dirs: where the plugin may be."""
+
+    def __init__(self, network: str, bin_dirs: Sequence[str]) -> None:
+        self._network, self._path = network, os.pathsep.join(bin_dirs)
+        self._restored: dict[str, Attachment] = {}
+
+    def repair(self, attachments: Sequence[Attachment]) -> None:
+        """Raises OSError."""
+        desired = {each.sandbox_id: each for each in attachments if each.port_mappings}
+        # If rules were restored just after the runtime removed them, nobody else would remove them again.
+        for sandbox_id in self._restored.keys() - desired.keys():
+            self._run("DEL", self._restored[sandbox_id])
+            del self._restored[sandbox_id]
+        if not desired:
+            return
+        listed = iptables("-t", "nat", "-S")
+        if listed.returncode:
+            raise OSError(f"iptables: {listed.stderr.strip()}")
+        callers = {line.split()[1] for line in listed.stdout.splitlines() if " -j CNI-HOSTPORT-" in line}
+        called = callers >= {"PREROUTING", "OUTPUT", "POSTROUTING"}
+        missing = [each for each in desired.values() if not called or each.sandbox_id not in listed.stdout]
+        if missing:
+            time.sleep(TEARDOWN_SECONDS)
+        for each in missing:
+            if links("show", "dev", each.link):
+                self._restored[each.sandbox_id] = each
+                self._run("ADD", each)
+                log.warning("host ports restored: sandbox=%s", each.sandbox_id)
+
+    def _run(self, command: str, attachment: Attachment) -> None:
+        program = shutil.which("portmap", path=self._path)
+        if program is None:
+            raise OSError(f"the CNI plugin portmap is not in {self._path}")
+        config = {
+            **PLUGIN,
+            "cniVersion": CNI_VERSION,
+            "name": self._network,
+            "runtimeConfig": {"portMappings": attachment.port_mappings},
+            "prevResult": attachment.result,
+        }
+        environment = {
+            "CNI_COMMAND": command,
+            "CNI_CONTAINERID": attachment.sandbox_id,
+            "CNI_NETNS": attachment.netns if command == "ADD" else "",
+            "CNI_IFNAME": POD_LINK,
+            "CNI_PATH": self._path,
+        }
+        done = run(program, stdin=json.dumps(config), environment=os.environ | environment)
+        if done.returncode:
+            raise OSError(f"the CNI plugin portmap failed: {done.stdout}{done.stderr}")

@@ -1,0 +1,117 @@
+"""The network of one node, as separately supervised tasks: a failure of one does not stop the others."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from knarr.client import Client
+from knarr.kits.tasks import supervise
+from knarr.network import bridge, dns, firewall, kernel, nft
+from knarr.network.attachments import LocalPod, LocalPods
+from knarr.network.enforcer import Enforcer, NetworkError
+from knarr.network.host_ports import HostPorts
+from knarr.network.masquerade import MasqueradeTable
+from knarr.network.proxy import Proxy
+from knarr.network.reach import PodRoutes
+from knarr.network.reconcile import reconcile
+from knarr.network.watches import Record
+
+__all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class NetworkConfig:
+    """The fields mean the same as in the agent's configuration. dns_address: the Service address at which this node
+    answers DNS queries; "" if pods do that. api_address: that of the Service `kubernetes`."""
+
+    node_name: str
+    cluster_cidr: str
+    bridge: str
+    own_network: bool
+    pod_routing: str
+    cluster_domain: str
+    resolv_conf: Path
+    cni_dir: Path
+    cni_bin_dirs: tuple[str, ...]
+    dns_address: str = ""
+    api_address: str = ""
+
+
+class NodeNetwork:
+    """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox."""
+
+    def __init__(
+        self,
+        config: NetworkConfig,
+        client: Client,
+        *,
+        record: Record,
+        pod_cidrs: Callable[[], Sequence[str]],
+        pods: Callable[[], Iterable[LocalPod]],
+    ) -> None:
+        self._config, self._pod_cidrs = config, pod_cidrs
+        node, address, tables = config.node_name, config.dns_address, nft.Nft()
+        self._local = LocalPods(pods, config.bridge, config.cni_dir)
+        self._dns = dns.ClusterDns(config.cluster_domain, config.resolv_conf, address, tables) if address else None
+        services = nft.ServiceTable(tables, config.cluster_cidr)
+        self._proxy = Proxy(client, record, node, services, self._dns, frozenset({address} if address else ()))
+        self._routes = PodRoutes(client, record, node, config.cluster_cidr, config.pod_routing == "vxlan")
+        self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local)
+        self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
+        self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
+
+    async def run(self) -> None:
+        """Until cancelled. What is in the kernel stays there, so that connections survive a restart."""
+        own_network = self._config.own_network
+        async with asyncio.TaskGroup() as tasks:
+
+            def start(name: str, run: Callable[[], Awaitable[None]], critical: bool = True) -> None:
+                tasks.create_task(supervise(name, run, critical=critical))
+
+            # The network of another runtime may have no bridge.
+            start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
+            start("firewall", partial(reconcile, self._open_firewall, "check the output of `iptables -S`"))
+            start("service-proxy", self._proxy.run)
+            if self._dns is not None:
+                start("cluster-dns", partial(self._serve_dns, self._dns))
+            if own_network:
+                start("pod-routes", self._routes.run)
+                start("network-policies", self._enforcer.run)
+                start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT))
+                start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
+                hint = "install iptables and the CNI plugins"
+                start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
+
+    async def secure_pod(self, uid: str) -> None:
+        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
+        if self._config.own_network:
+            await self._enforcer.secure_pod(uid)
+
+    async def _configure_kernel(self) -> None:
+        await asyncio.to_thread(kernel.configure)
+
+    async def _open_firewall(self) -> None:
+        config = self._config
+        link = config.bridge if config.own_network else ""
+        desired = firewall.matches(config.cluster_cidr, link, config.dns_address, config.api_address)
+        await asyncio.to_thread(firewall.apply, desired, config.cluster_cidr)
+
+    async def _serve_dns(self, server: dns.ClusterDns) -> None:
+        await self._proxy.synced.wait()  # before that, it would deny that existing Services exist
+        await reconcile(partial(asyncio.to_thread, server.configure), dns.HINT)
+
+    async def _repair_masquerading(self) -> None:
+        if cidrs := self._pod_cidrs():
+            await asyncio.to_thread(self._masquerade.configure, cidrs)
+
+    async def _repair_bridge(self) -> None:
+        # Pods from a range that the node had earlier must not bring that range back.
+        current = [each for each in self._local.attachments() if str(each.gateway.network) in self._pod_cidrs()]
+        await asyncio.to_thread(bridge.repair, self._config.bridge, current)
+
+    async def _repair_host_ports(self) -> None:
+        await asyncio.to_thread(self._host_ports.repair, self._local.attachments())

@@ -1,0 +1,77 @@
+"""Parses the addresses, ranges and ports of API objects. Only parsed values reach nftables, iproute2 and the DNS
+server, so a user's text is never read as a command or a host name.
+
+The API accepts more than Python does: leading zeros, which are decimal, and IPv4 addresses mapped into IPv6.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from typing import TypeVar
+
+Given = TypeVar("Given")
+Parsed = TypeVar("Parsed")
+Warn = Callable[[str], None]
+"""Receives a message for each part of an object that cannot be used."""
+
+LEADING_ZEROS = re.compile(r"(?<![^.:/])0+(?=[0-9a-fA-F])")
+MAPPED_PREFIX_BITS = 96
+PORT_MAX = 65535
+
+
+def ignore(_message: str) -> None:
+    """The `Warn` of callers that have no use for the messages."""
+
+
+def parse_address(text: str) -> IPv4Address | IPv6Address:
+    """Raises ValueError."""
+    try:
+        address = ip_address(_normalized(text))
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IP address") from None
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
+
+
+def parse_network(text: str) -> IPv4Network | IPv6Network:
+    """Bits after the prefix are cleared. Raises ValueError."""
+    try:
+        network = ip_network(_normalized(text), strict=False)
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IP range") from None
+    if isinstance(network, IPv6Network) and (mapped := network.network_address.ipv4_mapped) is not None:
+        return IPv4Network((mapped, network.prefixlen - MAPPED_PREFIX_BITS))
+    return network
+
+
+def _normalized(text: str) -> str:
+    if "%" in text:  # Python accepts any text as the zone of an IPv6 address
+        raise ValueError(text)
+    return LEADING_ZEROS.sub("", text.strip())
+
+
+def parse_port(number: object) -> int:
+    """Raises ValueError."""
+    if not isinstance(number, int) or not 0 < number <= PORT_MAX:
+        raise ValueError(f"{number!r} is not a port number")
+    return number
+
+
+def parse_protocol(text: str | None) -> str:
+    """The name that nftables uses; TCP by default. Raises ValueError."""
+    protocol = (text or "TCP").lower()
+    if protocol not in ("tcp", "udp", "sctp"):
+        raise ValueError(f"{text!r} is not a supported protocol")
+    return protocol
+
+
+def parse_each(parse: Callable[[Given], Parsed], given: Iterable[Given] | None, warn: Warn) -> tuple[Parsed, ...]:
+    """Parse all values. Those that raise ValueError are left out, with a warning."""
+    parsed = []
+    for value in given or ():
+        try:
+            parsed.append(parse(value))
+        except ValueError as error:
+            warn(f"{error} and is ignored")
+    return tuple(parsed)
