@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 from clusters import KNARR, Cluster, cluster, eventually, free_port, run
-from knarr.cluster.process import Process
+from knarr.kits.process import Process
 
 ADDRESS = "127.77.0.41"
 VERBS = (

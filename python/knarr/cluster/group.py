@@ -5,7 +5,7 @@ Functions that access the store's directory directly (`recover`) need the server
 
 from __future__ import annotations
 
-import time
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -14,9 +14,11 @@ from knarr.cluster.config import Config
 from knarr.cluster.health import Answer, call
 from knarr.cluster.masters import remember
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
 
 MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
-DRAIN_SECONDS_MAX = 180.0
+DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
 UNEVICTED = ("DaemonSet", "Node")  # owners whose pods stay on their node
 Say = Callable[[str], None]
 
@@ -75,22 +77,30 @@ def drain(config: Config, say: Say) -> None:
     if cordoned.code == 404:
         return  # the Node is already deleted, so it has no pods here
     answered(cordoned, "cannot cordon the node")
-    end = time.monotonic() + DRAIN_SECONDS_MAX
-    while pods := evictable(config):
-        if time.monotonic() > end:
-            names = ", ".join(sorted(each["metadata"]["name"] for each in pods))
-            raise Refusal(
-                f"these pods did not terminate within {DRAIN_SECONDS_MAX:.0f} s: {names}",
-                "delete them, then run the command again",
-            )
-        for pod in pods:
-            metadata = pod["metadata"]
-            if "deletionTimestamp" not in metadata:
-                named = {"name": metadata["name"], "namespace": metadata["namespace"]}
-                path = f"/api/v1/namespaces/{named['namespace']}/pods/{named['name']}/eviction"
-                call(config, "POST", path, {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": named})
-        time.sleep(0.5)
+    grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in evictable(config)), default=0)
+    deadline = Deadline(DRAIN_SECONDS_MAX + grace)
+    fewest = math.inf
+
+    def pending() -> str:
+        nonlocal fewest
+        pods = evictable(config)
+        fewest = min(fewest, len(pods))  # pods that tolerate the cordon come back, which is no progress
+        deadline.progress(fewest)
+        return "; ".join(evict(config, pod) for pod in pods)
+
+    wait_until("the pods to terminate", pending, deadline, "delete them, then run the command again", say)
     say(f"node {config.node_name} drained")
+
+
+def evict(config: Config, pod: dict[str, Any]) -> str:
+    """Evict a pod unless it is terminating already. Returns why it is still there."""
+    namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
+    if "deletionTimestamp" not in pod["metadata"]:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
+        response = call(config, "POST", f"/api/v1/namespaces/{namespace}/pods/{name}/eviction", eviction)
+        if response.code >= 400:
+            return f"{namespace}/{name}: {response.object().get('message') or response.code}"
+    return f"{namespace}/{name} is terminating"
 
 
 def evictable(config: Config) -> list[dict[str, Any]]:

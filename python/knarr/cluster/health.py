@@ -8,13 +8,15 @@ import ssl
 import urllib.error
 import urllib.request
 from email.message import Message
+from http.client import HTTPException
 from typing import Any, NamedTuple
 
 from knarr.cluster.config import Config
 from knarr.cluster.masters import known
 from knarr.cluster.refusal import Refusal
 
-SECONDS_MAX = 5.0
+SECONDS_MAX = 5.0  # of silence, for a probe, or while there is another master to try
+LAST_SERVER_SECONDS_MAX = 60.0
 JSON = "application/json"
 
 
@@ -68,7 +70,7 @@ def identity(config: Config) -> ssl.SSLContext:
 def get(config: Config, path: str) -> bytes | None:
     """The body of a GET response; None if its code is not 200, or if there is no response."""
     try:
-        answer = call(config, "GET", path)
+        answer = call(config, "GET", path, seconds=SECONDS_MAX)
     except Refusal:
         return None
     return answer.body if answer.code == 200 else None
@@ -84,9 +86,10 @@ def call(
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
     why = "" if urls else "this host knows no other master"
     for url in urls:
+        timeout = seconds or (LAST_SERVER_SECONDS_MAX if url == urls[-1] else SECONDS_MAX)
         try:
-            return ask(url + path, identity(config), method, body, seconds=seconds)
-        except (OSError, ValueError) as cause:
+            return ask(url + path, identity(config), method, body, seconds=timeout)
+        except (OSError, ValueError, HTTPException) as cause:
             why = why or f"{url} does not respond: {reason(cause)}"
     raise Refusal(why, "see `knarr status`")
 
@@ -98,9 +101,40 @@ def reason(cause: BaseException) -> str:
     return getattr(found, "verify_message", "") or getattr(found, "strerror", "") or str(found) or type(found).__name__
 
 
-def node_ready(config: Config) -> bool:
-    body = get(config, f"/api/v1/nodes/{config.node_name}")
-    if body is None:
-        return False
-    conditions = json.loads(body).get("status", {}).get("conditions", [])
-    return any(each.get("type") == "Ready" and each.get("status") == "True" for each in conditions)
+def why_unavailable(config: Config, path: str) -> str:
+    """Why a GET fails, on one line; "" if it succeeds."""
+    try:
+        response = call(config, "GET", path, seconds=SECONDS_MAX)
+    except Refusal as refusal:
+        return refusal.message
+    return "" if response.code == 200 else _failure(path, response)
+
+
+def node_conditions(config: Config) -> dict[str, dict[str, str]]:
+    """The conditions of this host's Node, by type. If it cannot be read, Ready is Unknown and says why."""
+    path = f"/api/v1/nodes/{config.node_name}"
+    try:
+        response = call(config, "GET", path, seconds=SECONDS_MAX)
+    except Refusal as refusal:
+        return {"Ready": {"status": "Unknown", "message": refusal.message}}
+    if response.code != 200:
+        return {"Ready": {"status": "Unknown", "message": _failure(path, response)}}
+    return {each.get("type"): each for each in response.object().get("status", {}).get("conditions") or []}
+
+
+def why_not_ready(conditions: dict[str, dict[str, str]]) -> str:
+    """Why a Node with these conditions is not Ready; "" if it is."""
+    ready = conditions.get("Ready", {})
+    return "" if ready.get("status") == "True" else ready.get("message") or "its agent has given no reason"
+
+
+def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:
+    """The agent's background tasks that are failing, each with its error; "" if there are none."""
+    failing = conditions.get("TasksFailing", {})
+    return failing.get("message") or "unknown" if failing.get("status") == "True" else ""
+
+
+def _failure(path: str, response: Answer) -> str:
+    text = response.object().get("message") or response.body.decode(errors="replace")
+    lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists the passed checks too
+    return f"{path} returns {response.code}: {'; '.join(lines)}"

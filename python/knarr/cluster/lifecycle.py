@@ -1,8 +1,8 @@
 """`up`, `down` and `status` as functions, which the subcommands call.
 
-`up --detach` forks a supervisor, which leaves the terminal's session and closes inherited file descriptors. The
-parent waits until the cluster serves, so that the next command finds it. Meanwhile the supervisor reports to it
-through a pipe, in the same way as a role reports to the supervisor (notify.py).
+`up --detach` waits until the cluster serves, so that the next command finds it. If the data directory has a systemd
+unit, that runs the supervisor, which leaves the reason for a failed start in a file. Otherwise `up --detach` forks a
+supervisor, which leaves the terminal's session and reports through a pipe, like a role (notify.py).
 """
 
 from __future__ import annotations
@@ -12,15 +12,13 @@ import os
 import shutil
 import signal
 import sys
-import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import notify, stores
-from knarr.cluster.config import Config, Paths, load, remembered
-from knarr.cluster.process import Process
+from knarr.cluster import notify, stores, systemd
+from knarr.cluster.config import Config, Paths, load, remembered, write_private
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.supervisor import (
     ROLES,
@@ -28,13 +26,16 @@ from knarr.cluster.supervisor import (
     Supervisor,
     called,
     command,
+    containerd_of,
     end_strays,
     locked,
     read_state,
     role_of,
+    supervisor_of,
 )
+from knarr.cluster.unit import save_proxies
+from knarr.kits.process import KILL_SECONDS_MAX, Process
 
-UP_SECONDS_MAX = 120.0
 DOWN_SECONDS_MAX = 90.0
 
 
@@ -45,19 +46,14 @@ class SupervisorEnded(Refusal):
         super().__init__("the supervisor ended before everything had started", f"see {config.paths.log('supervisor')}")
 
 
-def supervisor_of(config: Config) -> Process | None:
-    """The running supervisor of this data directory, or None."""
-    return Process.from_json(read_state(config).get("supervisor"))
-
-
 def up(config: Config, say: Callable[[str], None], take_over: bool = False) -> None:
-    """Run the cluster in the foreground until SIGTERM or SIGINT. take_over: replace a running supervisor, but keep its
-    processes. Raises Refusal."""
+    """Run the cluster in the foreground until SIGTERM or SIGINT. take_over: replace a running supervisor, and keep the
+    pods. Raises Refusal."""
     running = supervisor_of(config)
     if take_over and running is not None:
         refuse_other_settings(config)
         running.signal(signal.SIGKILL)  # kill it, because on SIGTERM it would also stop the servers
-        running.wait(5)
+        running.wait(KILL_SECONDS_MAX)
 
     def serving() -> None:
         if config.master:
@@ -71,36 +67,38 @@ def up(config: Config, say: Callable[[str], None], take_over: bool = False) -> N
         if not notify.awaited():  # if detached, the parent process has already started the output
             begin(config)
         Supervisor(config, serving).run()
-    except Refusal as refusal:
+    except (Refusal, OSError) as cause:
+        refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
         notify.refused(refusal)
-        raise
-    except OSError as cause:
-        told = refused_by_machine(cause, config.data_dir)
-        notify.refused(told)
-        raise told from None
+        if take_over and config.paths.config.exists():
+            with suppress(OSError):  # the journal has it too
+                write_private(failure_file(config), json.dumps([refusal.message, refusal.hint]).encode())
+        raise refusal from None
 
 
 def up_detached(config: Config, say: Callable[[str], None]) -> None:
-    """Start the cluster in the background and return once it serves. Raises Refusal. Does nothing if it is already
-    running with these settings."""
-    while supervisor_of(config) is not None:
+    """Start the cluster in the background, and at every boot if it has a unit. Returns once it serves. Raises Refusal.
+    Restarts nothing if it is already running with these settings."""
+    unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
+    while (running := supervisor_of(config)) is not None:
         refuse_other_settings(config)
         try:
-            await_ready(config, say, None)
+            await_supervisor(config, say, running)
         except SupervisorEnded:
             continue
         # a supervisor that was just killed may still look alive
-        if supervisor_of(config) is not None:
+        if running.alive():
+            if unit is not None:
+                enable_unit(config, say, unit)
             return
     begin(config)
-    reader, writer = os.pipe2(os.O_CLOEXEC)
-    child = os.fork()
-    if child == 0:
-        os.close(reader)
-        supervise_detached(config, writer)
-    os.close(writer)
+    if unit is None and config.real and systemd.can_start_here():
+        say("no systemd unit runs this cluster, so it will not start at boot; see `knarr unit --help`")
     try:
-        await_ready(config, say, reader)
+        if unit is None:
+            fork_supervisor(config, say)
+        else:
+            start_unit(config, say, unit)
     except KeyboardInterrupt:
         raise Refusal(
             "interrupted; the cluster continues to start in the background",
@@ -188,50 +186,93 @@ def supervise_detached(config: Config, writer: int) -> None:
         os._exit(1)
 
 
-def await_ready(config: Config, say: Callable[[str], None], reader: int | None) -> None:
-    """Wait for /readyz, the default ServiceAccount and the Ready node, and report each of them.
+def fork_supervisor(config: Config, say: Callable[[str], None]) -> None:
+    """Start a supervisor in the background, and wait until the cluster serves. Raises Refusal."""
+    from knarr.cluster.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
 
-    reader: the pipe on which a new supervisor reports that all roles serve, or why they cannot; None if it was already
-    running. Roles that survived another supervisor may already serve, and their Node may be Ready, but only the new
-    supervisor knows whether it adopts them.
+    reader, writer = os.pipe2(os.O_CLOEXEC)
+    child = os.fork()
+    if child == 0:
+        os.close(reader)
+        supervise_detached(config, writer)
+    os.close(writer)
+    os.set_blocking(reader, False)
+    heard = False
+
+    def announced() -> bool:
+        nonlocal heard
+        heard = heard or hear(reader, config)
+        if heard and supervisor_of(config) is None:
+            raise SupervisorEnded(config)
+        return heard
+
+    try:
+        await_ready(config, say, Process.of(child), announced)
+    finally:
+        os.close(reader)
+
+
+def await_supervisor(config: Config, say: Callable[[str], None], supervisor: Process | None) -> None:
+    """Wait until the cluster serves under a supervisor that is not our child. Raises SupervisorEnded, Refusal."""
+    from knarr.cluster.readiness import await_ready
+
+    def announced() -> bool:
+        if supervisor is None or not supervisor.alive():
+            raise SupervisorEnded(config)
+        return supervisor_of(config) == supervisor
+
+    await_ready(config, say, supervisor, announced)
+
+
+def enable_unit(config: Config, say: Callable[[str], None], unit: systemd.Unit) -> bool:
+    """Let the cluster start at boot. Returns whether it did not before."""
+    save_proxies(config.data_dir)
+    changed = unit.set_enabled(True)
+    if changed:
+        say(f"{unit.name} enabled")
+    return changed
+
+
+def start_unit(config: Config, say: Callable[[str], None], unit: systemd.Unit) -> None:
+    """Let systemd run the supervisor, and wait until the cluster serves. Raises Refusal.
+
+    If the supervisor ends, the unit is stopped: systemd would otherwise retry a start that the user saw fail.
     """
-    from knarr.cluster.health import (
-        get,
-        node_ready,
-    )  # not imported in a long-lived process, because it loads HTTP and TLS
+    failure_file(config).unlink(missing_ok=True)
+    newly_enabled = enable_unit(config, say, unit)
+    say(f"starting {unit.name}")
+    supervisor = None
+    try:
+        unit.restart()
+        supervisor = unit.main_process()
+        await_supervisor(config, say, supervisor)
+    except Refusal as refusal:
+        if supervisor is not None and supervisor.alive():
+            raise
+        unit.stop()
+        if newly_enabled:
+            unit.set_enabled(False)
+        if failure_file(config).exists():
+            raise Refusal(*json.loads(failure_file(config).read_bytes())) from None
+        raise Refusal(refusal.message, f"see `journalctl -u {unit.name}`") from None
 
-    def ready(role: str) -> bool:
-        entry = read_state(config).get("roles", {}).get(role)
-        return bool(entry and entry.get("ready") and Process.from_json(entry))
 
-    end = time.monotonic() + UP_SECONDS_MAX
+def failure_file(config: Config) -> Path:
+    """The message and hint with which the unit's supervisor last failed."""
+    return config.paths.run / "failure.json"
 
-    def node() -> bool:
-        return reader is None and all(map(ready, config.processes)) and node_ready(config)
 
-    serving: list[tuple[str, Callable[[], bool]]] = [
-        (f"API server is ready on {config.server_url}", lambda: ready("server") and get(config, "/readyz") == b"ok"),
-        (
-            "namespace default has its ServiceAccount",
-            lambda: get(config, "/api/v1/namespaces/default/serviceaccounts/default") is not None,
-        ),
-    ]
-    waits = [*(serving if config.master else ()), (f"node {config.node_name} is Ready", node)]
-    if reader is not None:
-        os.set_blocking(reader, False)
-    for text, done in waits:
-        while not done():
-            if reader is not None and hear(reader, config):
-                os.close(reader)
-                reader = None
-            if reader is None and supervisor_of(config) is None:
-                raise SupervisorEnded(config)
-            if time.monotonic() > end:
-                raise Refusal(f"not within {UP_SECONDS_MAX:.0f} s: {text}", f"check the logs in {config.paths.logs}")
-            time.sleep(0.02)
-        say(text)
-        if text is serving[0][0]:
-            say(f"kubeconfig is {config.admin_kubeconfig}")
+def units_of(directory: str) -> set[systemd.Unit]:
+    """The units that would restart a supervisor of this data directory."""
+    found = [systemd.installed_unit(directory), *map(systemd.unit_of, called("up", directory))]
+    return {unit for unit in found if unit is not None}
+
+
+def disable_units(directory: str, say: Callable[[str], None]) -> None:
+    """Keep the cluster from starting at boot."""
+    for unit in units_of(directory):
+        if unit.set_enabled(False):
+            say(f"{unit.name} disabled")
 
 
 def hear(reader: int, config: Config) -> bool:
@@ -258,6 +299,7 @@ def down(config: Config, say: Callable[[str], None], purge: bool = False) -> Non
         node = node_netns.find(config)
         if node is not None:
             stack.callback(os.close, node)
+        disable_units(config.data_dir, say)
         end_servers(config, say)
         if config.real or node_netns.recorded(config) is not None:
             end_node(config, node, say)
@@ -270,6 +312,8 @@ def end_servers(config: Config, say: Callable[[str], None]) -> None:
     """Stop the supervisor and the roles, including those left by an earlier supervisor, recorded or not."""
     supervisor = supervisor_of(config)
     supervisors = [*([supervisor] if supervisor else []), *called("up", config.data_dir)]
+    for unit in units_of(config.data_dir):
+        unit.stop()
     for each in supervisors:
         each.end(DOWN_SECONDS_MAX)
     ended = bool(supervisors)
@@ -321,6 +365,9 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
     if not node:
         return False
 
+    disable_units(directory, say)
+    for unit in units_of(directory):
+        unit.stop()
     for role in ("up", *reversed(ROLES)):
         for process in called(role, directory):
             process.end(STOP_SECONDS_MAX.get(role, DOWN_SECONDS_MAX))
@@ -352,7 +399,7 @@ def delete_data(config: Config) -> None:
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    from knarr.cluster.health import get, node_ready
+    from knarr.cluster.health import failing_tasks, get, node_conditions, why_not_ready
     from knarr.cluster.renewal import listed
 
     state = read_state(config)
@@ -367,10 +414,14 @@ def status(config: Config) -> dict[str, Any]:
         roles["containerd"] = described(containerd_of(config), 0)
     ready = get(config, "/readyz") == b"ok"
     members = json.loads(get(config, "/knarr/v1/members") or b"{}") if config.master else {}
+    conditions = node_conditions(config) if ready else {}
+    not_ready = why_not_ready(conditions) if ready else "the API server is not ready"
+    problems = {"reason": not_ready, "failingTasks": failing_tasks(conditions)}
+    node = {"name": config.node_name, "address": config.node_ip, "ready": not not_ready}
     return {
         "dataDir": config.data_dir,
         "server": config.server_url,
-        "node": {"name": config.node_name, "address": config.node_ip, "ready": ready and node_ready(config)},
+        "node": node | {key: text for key, text in problems.items() if text},
         "role": config.role,
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": ready,
@@ -398,8 +449,11 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal("no majority of the masters responds", hint)
     if not found["ready"]:
         return Refusal("the API server is not ready" if found["role"] == "master" else "no master responds", logs)
-    if not found["node"]["ready"]:
-        return Refusal(f"node {found['node']['name']} is not Ready", f"kubectl describe node {found['node']['name']}")
+    node = found["node"]
+    if not node["ready"]:
+        return Refusal(f"node {node['name']} is not Ready: {node['reason']}", f"kubectl describe node {node['name']}")
+    if "failingTasks" in node:
+        return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"{logs}/agent.log")
     lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
     if lost:
         return Refusal(
@@ -417,15 +471,6 @@ def described(process: Process | None, restarts: int) -> dict[str, Any]:
         "cpuSeconds": process.cpu_seconds() if process else 0.0,
         "restarts": restarts,
     }
-
-
-def containerd_of(config: Config) -> Process | None:
-    """The node's own containerd. It survives its agent, so it may have any parent."""
-    try:
-        pid, started = (config.paths.agent / "containerd" / "containerd.pid").read_text().split()
-    except (OSError, ValueError):
-        return None
-    return Process.from_json({"pid": pid, "started": started})
 
 
 def say_on_stderr(text: str) -> None:

@@ -15,9 +15,8 @@ from typing import Any
 
 from knarr.cluster import stores
 from knarr.cluster.config import Config, checked, load, write_private
-from knarr.cluster.lifecycle import supervisor_of
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervisor import role_of
+from knarr.cluster.supervisor import role_of, supervisor_of
 
 Say = Callable[[str], None]
 

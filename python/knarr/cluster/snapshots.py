@@ -11,8 +11,8 @@ import io
 import json
 import os
 import tarfile
-import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -21,9 +21,13 @@ from knarr.cluster.group import answered, group
 from knarr.cluster.health import call
 from knarr.cluster.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.supervisor import role_of
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.paths import sync_directory
 
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
-SAVE_SECONDS_MAX = 600.0
+SAVE_SECONDS_MAX = 600.0  # without the file growing
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
@@ -36,15 +40,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
     if begun.code != 202:
         answered(begun, "cannot save a snapshot")
     data = Path(begun.object()["file"])
-    failed, end = data.with_suffix(".failed"), time.monotonic() + SAVE_SECONDS_MAX
-    while not data.exists():
-        if failed.exists():
-            why = failed.read_text()
-            failed.unlink()
-            raise Refusal(f"the snapshot could not be written: {why}", "check the free space on the store's disk")
-        if time.monotonic() > end:
-            raise Refusal(f"no snapshot within {SAVE_SECONDS_MAX:.0f} s", f"see {config.paths.log('server')}")
-        time.sleep(0.05)
+    await_written(config, data)
     about = {
         "cluster": found["cluster"],
         "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
@@ -65,10 +61,34 @@ def save(config: Config, file: Path) -> dict[str, Any]:
             raw.flush()
             os.fsync(raw.fileno())
         part.rename(file)
+        sync_directory(file.parent)
     finally:
         part.unlink(missing_ok=True)
         data.unlink()
     return status(file)
+
+
+def await_written(config: Config, data: Path) -> None:
+    """Wait until the server has written its store to `data`. Raises Refusal."""
+    failed, hint = data.with_suffix(".failed"), f"see {config.paths.log('server')}"
+    server, deadline = role_of(config, "server"), Deadline(SAVE_SECONDS_MAX)
+
+    def pending() -> str:
+        if data.exists():
+            return ""
+        if failed.exists():
+            why = failed.read_text()
+            failed.unlink()
+            raise Refusal(f"the snapshot could not be written: {why}", "check the free space on the store's disk")
+        if server is not None and not server.alive():
+            raise Refusal("the server ended while it was writing the snapshot", hint)
+        size = 0
+        with suppress(FileNotFoundError):
+            size = data.with_suffix(".part").stat().st_size
+        deadline.progress(size)
+        return f"the server has written {size} bytes"
+
+    wait_until("the snapshot", pending, deadline, hint)
 
 
 def status(file: Path) -> dict[str, Any]:

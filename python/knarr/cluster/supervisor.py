@@ -9,6 +9,8 @@ poll(2).
 
 The roles survive the supervisor. If it is killed, the next `knarr up` finds them by the pid and start time in
 run/state.json, and watches them through pidfds as if they were its own children.
+
+Pods survive the roles. Only when the machine shuts down is the agent first told to stop them.
 """
 
 from __future__ import annotations
@@ -22,29 +24,36 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import notify
+from knarr.cluster import notify, systemd
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.process import Process
 from knarr.cluster.refusal import Refusal
+from knarr.kits.deadline import Deadline
+from knarr.kits.logs import last_line, trim
+from knarr.kits.paths import socket_dir
+from knarr.kits.process import Process, running
 
 ROLES = ("server", "controllers", "agent")
-START_SECONDS_MAX = 60.0  # long enough to read a store of some gigabytes
+STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
+SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
+SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
 STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
 START_TRIES_MAX = 3  # for a role that has never served; more attempts would only keep the caller waiting
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
-LOG_BYTES_MAX = 16 << 20
 RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
+RENEWAL_RETRY_SECONDS = 60.0
+RENEWAL_SECONDS_MAX = 600.0  # a check that takes longer is stuck
 
 
 @dataclass(slots=True)
 class Role:
-    """One role and its state. notify: the read end of its pipe while it starts."""
+    """One role and its state. notify: the read end of its pipe while it starts. deadline: for that start."""
 
     name: str
     process: Process | None = None
@@ -52,6 +61,7 @@ class Role:
     notify: int | None = None
     child: subprocess.Popen[bytes] | None = None
     ready: bool = False
+    deadline: Deadline | None = None
     started_at: float = 0.0
     restart_at: float = 0.0
     backoff: float = BACKOFF_SECONDS_MIN
@@ -82,7 +92,10 @@ class Supervisor:
         self.take_lock()
         self.watch_signals()
         try:
-            self.adopt()
+            unit = systemd.unit_of(Process.of(os.getpid()))
+            self.adopt(own_cgroup_only=unit is not None)
+            if unit is not None and self.config.real:
+                self.protect_containers(unit)
             self.start_in_order()
             while not self.stopping:
                 self.turn()
@@ -111,26 +124,42 @@ class Supervisor:
             signal.signal(number, stop)
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
-    def adopt(self) -> None:
-        """Adopt the roles that survived an earlier supervisor; stop those that were started with other settings."""
+    def adopt(self, own_cgroup_only: bool = False) -> None:
+        """Adopt the roles that survived an earlier supervisor; stop those that were started with other settings.
+
+        own_cgroup_only: also stop those outside this unit, which lack its limits and end with their login session.
+        """
         state = read_state(self.config)
         same = state.get("config") == fingerprint(self.config)
-        for name, role in self.roles.items():
+        for name, role in reversed(self.roles.items()):
             entry = state.get("roles", {}).get(name)
             process = Process.from_json(entry)
             if process is None:
                 continue
+            outside = own_cgroup_only and systemd.cgroup_of(process.pid) != systemd.cgroup_of(os.getpid())
             # restart a role that was still starting, because nobody reads its pipe any more
-            if not same or not entry.get("ready"):
+            if outside or not same or not entry.get("ready"):
                 process.end(STOP_SECONDS_MAX[name])
                 continue
-            role.process, role.pidfd = process, process.open()
-            role.ready = role.pidfd is not None
+            role.pidfd = process.open()
+            if role.pidfd is None:
+                continue
+            role.process, role.ready = process, True
             role.restarts = int(state["roles"][name].get("restarts", 0))
             role.started_at = time.monotonic()
         # `knarr status` and `knarr down` find this supervisor in the file; if all roles were adopted, nothing else
         # would write it
         self.save_state()
+
+    def protect_containers(self, unit: systemd.Unit) -> None:
+        """Keep systemd from ending containers, or their shims, before the agent has stopped the pods at shutdown."""
+        try:
+            if self.config.cri or self.config.runtime == "docker":
+                unit.stop_before_containers()
+            else:
+                systemd.move_here(containerd_and_shims(self.config))
+        except (OSError, Refusal) as cause:
+            report(f"pods may not get their grace period at shutdown: {cause}")
 
     def start_in_order(self) -> None:
         """The server starts first, because the others need it."""
@@ -139,20 +168,13 @@ class Supervisor:
                 return
             if role.process is None:
                 self.start(role)
-            if name == "server":
-                end = time.monotonic() + START_SECONDS_MAX
-                while not role.ready and not self.stopping:
-                    if time.monotonic() > end:
-                        raise Refusal(
-                            f"the server does not answer after {START_SECONDS_MAX:.0f} s",
-                            f"see {self.config.paths.log('server')}",
-                        )
-                    self.turn()
+            while name == "server" and not role.ready and not self.stopping:
+                self.turn()
         self.announce()
 
     def start(self, role: Role) -> None:
         paths = self.config.paths
-        trim_log(self.config, role.name)
+        trim(paths.log(role.name))
         reader, writer = os.pipe2(os.O_CLOEXEC)
         environment = os.environ | {notify.VARIABLE: str(writer)}
         try:
@@ -176,7 +198,10 @@ class Supervisor:
         role.pidfd = role.process.open() if role.process else None
         role.notify, role.said, role.ready = reader, b"", False
         role.started_at = time.monotonic()
+        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
         self.save_state()
+        if role.pidfd is None:
+            self.ended(role)
 
     def start_again(self, role: Role) -> None:
         """Start a role that has ended; retry later if the machine lacks resources now."""
@@ -186,7 +211,7 @@ class Supervisor:
         except OSError as cause:
             if not self.announced:
                 raise
-            print(f"knarr: {role.name} cannot be started: {cause}", file=sys.stderr)
+            report(f"{role.name} cannot be started: {cause}")
             role.restart_at = time.monotonic() + BACKOFF_SECONDS_MAX
 
     def turn(self) -> None:
@@ -213,31 +238,58 @@ class Supervisor:
         for role in self.roles.values():
             if role.process is None and role.restart_at and role.restart_at <= now and not self.stopping:
                 self.start_again(role)
-            trim_log(self.config, role.name)
+            self.check_progress(role)
+        for name in ("supervisor", *self.roles):
+            trim(self.config.paths.log(name))
+        trim(containerd_dir(self.config) / "containerd.log")
         self.renew()
         self.announce()
 
+    def check_progress(self, role: Role) -> None:
+        """Report a role whose start has stalled. Raises Refusal for the first start of the server. The others may be
+        waiting for masters, which can come back at any time."""
+        if role.ready or role.deadline is None or not role.deadline.expired():
+            return
+        log = self.config.paths.log(role.name)
+        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_line(log)}"
+        if role.name == "server" and not self.announced:
+            raise Refusal(message, f"see {log}")
+        report(message)
+        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
+
     def renew(self) -> None:
         """From time to time, let a child process check whether certificates are due, so that this process need not load
-        the libraries for it."""
-        if self.renewal is not None and self.renewal.poll() is not None:
-            self.renewal = None
-        if time.monotonic() < self.renewal_at or self.renewal is not None:
+        the libraries for it. renewal_at is the time of the next check or, while one runs, its deadline."""
+        now = time.monotonic()
+        if self.renewal is not None:
+            if self.renewal.poll() is None and now < self.renewal_at:
+                return
+            self.renewal.kill()
+            code, self.renewal = self.renewal.wait(), None
+            self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
+            if code:
+                report(f"the check of the certificates failed with status {code}, and will be repeated")
+        if now < self.renewal_at:
             return
-        self.renewal_at = time.monotonic() + RENEWAL_SECONDS
+        self.renewal_at = now + RENEWAL_SECONDS_MAX
         arguments = [*command(), "certs", "renew", "--due", "--data-dir", self.config.data_dir]
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:
-            print(f"knarr: cannot check the certificates: {cause}", file=sys.stderr)
+            report(f"cannot check the certificates: {cause}")
 
     def announce(self) -> None:
         if not self.announced and all(role.ready for role in self.roles.values()):
             self.announced = True
+            if not self.config.master:  # a master has checked its certificates before it started
+                self.renewal_at = time.monotonic()
             self.on_ready()
 
     def milliseconds_to_next(self) -> float:
         times = [role.restart_at for role in self.roles.values() if role.restart_at]
+        times.append(self.renewal_at)
+        if self.renewal is not None or not all(role.ready for role in self.roles.values()):
+            times.append(time.monotonic() + 1.0)
         # the logs are checked once a minute
         return max(0.0, min([60.0, *(at - time.monotonic() for at in times)])) * 1000
 
@@ -262,7 +314,7 @@ class Supervisor:
             refusal = Refusal(message["refused"], message.get("hint", ""))
             if not self.announced:
                 raise refusal
-            print(f"knarr: {role.name} cannot start: {refusal.message}", file=sys.stderr)
+            report(f"{role.name} cannot start: {refusal.message}")
             return
         role.ready = bool(message.get("ready"))
         self.save_state()
@@ -282,7 +334,7 @@ class Supervisor:
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        print(f"knarr: {role.name} ended, restarting it (see {self.config.paths.log(role.name)})", file=sys.stderr)
+        report(f"{role.name} ended, restarting it (see {self.config.paths.log(role.name)})")
 
     def forget(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
@@ -290,12 +342,16 @@ class Supervisor:
                 os.close(descriptor)
         if role.child is not None:
             role.child.wait()
-        role.process = role.pidfd = role.notify = role.child = None
+        role.process = role.pidfd = role.notify = role.child = role.deadline = None
         role.ready = False
 
     def stop(self) -> None:
         """Stop the roles, the server last, because the others still send it requests when they stop."""
         self.stopping = True
+        if self.renewal is not None:
+            self.renewal.kill()
+            self.renewal.wait()
+        self.stop_pods_at_shutdown()
         for name, role in reversed(self.roles.items()):
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])
@@ -304,6 +360,20 @@ class Supervisor:
         if self.lock is not None:
             os.close(self.lock)
             self.lock = None
+
+    def stop_pods_at_shutdown(self) -> None:
+        """If the machine shuts down, let the agent stop its pods while the server still runs."""
+        agent = self.roles["agent"].process
+        try:
+            if agent is None or not systemd.shutting_down():
+                return
+        except Refusal as refusal:
+            report(f"leaving the pods running: {refusal.message}")
+            return
+        report("the machine is shutting down, stopping the pods")
+        agent.signal(SHUTDOWN_SIGNAL)
+        if not agent.wait(SHUTDOWN_SECONDS_MAX):
+            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_line(self.config.paths.log('agent'))}")
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
@@ -323,7 +393,7 @@ class Supervisor:
             if not self.announced:
                 raise
             # the processes continue; those that are not in the file are found by their command line
-            print(f"knarr: {self.config.paths.state} cannot be written: {cause.strerror}", file=sys.stderr)
+            report(f"{self.config.paths.state} cannot be written: {cause.strerror}")
 
 
 def command() -> list[str]:
@@ -346,6 +416,26 @@ def read_state(config: Config) -> dict[str, Any]:
     roles = state.get("roles") if isinstance(state, dict) else None
     fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
     return state if fits else {}
+
+
+def supervisor_of(config: Config) -> Process | None:
+    """The running supervisor of this data directory, or None."""
+    return Process.from_json(read_state(config).get("supervisor"))
+
+
+def containerd_dir(config: Config) -> Path:
+    return config.paths.agent / "containerd"
+
+
+def containerd_of(config: Config) -> Process | None:
+    """The node's own containerd. It survives its agent, so it may have any parent."""
+    return next(iter(running(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
+
+
+def containerd_and_shims(config: Config) -> list[Process]:
+    """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
+    directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
+    return [*filter(None, [containerd_of(config)]), *running(b"-address", os.fsencode(directory / "containerd.sock"))]
 
 
 def role_of(config: Config, role: str) -> Process | None:
@@ -398,29 +488,10 @@ def locked(config: Config) -> int | None:
     return descriptor
 
 
-def trim_log(config: Config, role: str) -> None:
-    """Keep the newest log and the previous one, each with at most LOG_BYTES_MAX.
-
-    Roles keep the file open for appending, so its text is copied and the file truncated, like with logrotate's
-    copytruncate.
-    """
-    path = config.paths.log(role)
-    try:
-        if path.stat().st_size <= LOG_BYTES_MAX:
-            return
-        write_private(path.with_suffix(".log.1"), path.read_bytes())
-        os.truncate(path, 0)
-    except OSError:  # the file does not exist, or the disk is full; try again later
-        return
-
-
-def last_line(path: Path) -> str:
-    """The last line of a role's log, for the user who waits for it."""
-    try:
-        lines = path.read_text(errors="replace").split("\n")
-    except OSError:
-        return "its log is empty"
-    return next((line.strip() for line in reversed(lines) if line.strip()), "its log is empty")
+def report(text: str) -> None:
+    """Write to the supervisor's log. A full disk or a closed terminal must not stop the cluster."""
+    with suppress(OSError):
+        print(f"knarr: {text}", file=sys.stderr)
 
 
 def private(path: str, flags: int) -> int:

@@ -1,40 +1,52 @@
-"""The systemd unit that runs knarr on a host.
+"""The files that systemd reads to run knarr: the unit, and its proxy settings.
 
-It takes over from a supervisor that `knarr init`, `join` or `up --detach` started, so it can be enabled at any time.
-systemd manages only the supervisor. The processes and containers that it started survive it, and the next supervisor
-finds them again.
+Packages install knarr.service as it is. For other installations, its program and data directory are replaced.
 """
 
 from __future__ import annotations
 
-import shlex
+import os
+import re
+from collections.abc import Sequence
+from pathlib import Path
 
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, write_private
 from knarr.cluster.supervisor import command
+
+PACKAGED_UNIT = Path(__file__).with_name("knarr.service")
+PACKAGED_PROGRAM, PACKAGED_DATA_DIR = "/usr/bin/knarr", "/var/lib/knarr"
+PROXY_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
 
 
 def text(config: Config) -> str:
-    """The unit's file."""
-    words = [*command(), "up", "--take-over", "--data-dir", config.data_dir]
-    # systemd interprets % and $ in a command line
-    line = " ".join(shlex.quote(word).replace("%", "%%").replace("$", "$$") for word in words)
-    return f"""[Unit]
-Description=knarr {config.role} {config.node_name}
-Wants=network-online.target
-After=network-online.target time-sync.target
+    """The unit of a cluster, for this installation."""
+    return render(command(), config.data_dir)
 
-[Service]
-Type=exec
-ExecStart={line}
-Restart=always
-RestartSec=1
-KillMode=process
-TimeoutStopSec=90
-Delegate=yes
-LimitNOFILE=1048576
-TasksMax=infinity
-OOMScoreAdjust=-999
 
-[Install]
-WantedBy=multi-user.target
-"""
+def render(program: Sequence[str], data_dir: str) -> str:
+    """The unit for a program and a data directory. Source for the escaping: systemd.syntax(7), systemd.service(5)."""
+    lines = []
+    for line in PACKAGED_UNIT.read_text().splitlines():
+        key, equals, value = line.partition("=")
+        if key in ("ExecStart", "RequiresMountsFor"):  # lists of words; the other settings take a path as it is
+            replacements = {PACKAGED_PROGRAM: program, PACKAGED_DATA_DIR: [data_dir]}
+            value = " ".join(_quoted(new) for word in value.split() for new in replacements.get(word, [word]))
+        else:
+            value = value.replace(PACKAGED_DATA_DIR, data_dir)
+        if key == "ExecStart":
+            value = value.replace("$", "$$")
+        lines.append(f"{key}{equals}{value.replace('%', '%%')}\n")
+    return "".join(lines)
+
+
+def save_proxies(data_dir: str) -> None:
+    """Hand this process's proxy variables to the unit. Without any, the saved ones stay, because sudo drops them."""
+    lines = [f"{name}={_quoted(os.environ[name])}\n" for name in PROXY_VARIABLES if name in os.environ]
+    if lines:
+        write_private(Path(data_dir) / "proxy.env", os.fsencode("".join(lines)))
+
+
+def _quoted(word: str) -> str:
+    if re.fullmatch(r"[\w@%+=:,./-]+", word):
+        return word
+    return '"' + word.replace("\\", "\\\\").replace('"', '\\"') + '"'

@@ -13,7 +13,7 @@ from knarr.cluster.config import load, remembered, resolved
 @options.data_dir
 @click.option("--purge", is_flag=True, help="Delete the data too.")
 def command(data_dir: str | None, purge: bool) -> None:
-    """Stop the servers and the pods. Keeps the data, unless --purge is given."""
+    """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given."""
     directory = resolved(data_dir)
     if not remembered(directory) and lifecycle.down_lost(directory, lifecycle.say_on_stderr):
         return

@@ -16,8 +16,8 @@ from knarr.cluster.config import load
 @options.data_dir
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def command(data_dir: str | None, output: str | None) -> None:
-    """Show processes, memory, addresses, masters and health. If something is down, the exit code is 1, and a hint says
-    what to do."""
+    """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
+    hint says what to do."""
     found = lifecycle.status(load(data_dir))
     click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
     problem = lifecycle.problem(found)
@@ -38,6 +38,7 @@ def text(found: dict[str, Any]) -> str:
         *masters(found),
         *store(found),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
+        *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in next_to_end(found)),
         f"data        {found['dataDir']}",

@@ -6,7 +6,8 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import unit
-from knarr.cluster.config import load
+from knarr.cluster.config import remembered, resolved
+from knarr.cluster.supervisor import command as program
 
 
 @click.command()
@@ -14,6 +15,13 @@ from knarr.cluster.config import load
 def command(data_dir: str | None) -> None:
     """Print a systemd unit that starts knarr at boot, and restarts it when it is killed.
 
+    Packages include it. The proxy variables of this shell are saved for it, if the cluster exists.
+
+    \b
     knarr unit > /etc/systemd/system/knarr.service
+    systemctl enable --now knarr
     """
-    click.echo(unit.text(load(data_dir)), nl=False)
+    directory = resolved(data_dir)
+    if remembered(directory):
+        unit.save_proxies(directory)
+    click.echo(unit.render(program(), directory), nl=False)

@@ -1,0 +1,62 @@
+"""Waits until a host that starts in the background serves, and says what it still lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from knarr.cluster.config import Config
+from knarr.cluster.health import node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.supervisor import containerd_of, read_state, role_of
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.logs import last_line
+from knarr.kits.process import Process
+
+STALL_SECONDS_MAX = 120.0  # for each step; more than the supervisor allows the server, so that its reason arrives first
+
+
+def await_ready(
+    config: Config, say: Callable[[str], None], supervisor: Process | None, announced: Callable[[], bool]
+) -> None:
+    """Wait for /readyz, the default ServiceAccount and the Ready node, and report each of them. Raises Refusal.
+
+    announced: whether the supervisor says that all roles serve; raises Refusal if it has ended. Roles that survived
+    another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
+    """
+
+    def processes() -> list[Process | None]:
+        return [supervisor, containerd_of(config), *(role_of(config, role) for role in config.processes)]
+
+    def wait(what: str, pending: Callable[[], str]) -> None:
+        def cause() -> str:
+            announced()
+            return pending()
+
+        wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)
+
+    def node() -> str:
+        if cause := next(filter(None, map(starting, config.processes)), ""):
+            return cause
+        return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
+
+    starting = partial(_why_starting, config)
+    if config.master:
+        wait("the API server", lambda: starting("server") or why_unavailable(config, "/readyz"))
+        say(f"API server is ready on {config.server_url}")
+        say(f"kubeconfig is {config.admin_kubeconfig}")
+        account = "/api/v1/namespaces/default/serviceaccounts/default"
+        wait("the default ServiceAccount", lambda: starting("controllers") or why_unavailable(config, account))
+        say("namespace default has its ServiceAccount")
+    wait(f"node {config.node_name} to be Ready", node)
+    say(f"node {config.node_name} is Ready")
+
+
+def _why_starting(config: Config, role: str) -> str:
+    """What a role that does not serve yet is doing; "" if it serves."""
+    entry = read_state(config).get("roles", {}).get(role)
+    if entry is None:
+        return f"{role} has not been started yet"
+    if entry.get("ready") and Process.from_json(entry):
+        return ""
+    return f"{role} is starting: {last_line(config.paths.log(role))}"

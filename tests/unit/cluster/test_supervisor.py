@@ -1,0 +1,106 @@
+"""Goal: the supervisor handles stalls, take-overs, shutdowns and failed renewals, and `status` names what fails.
+Method: a shell script in place of the roles, which records its signals."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Iterator
+from email.message import Message
+from pathlib import Path
+
+import pytest
+from knarr.cli.verbs import status
+from knarr.cluster import health, lifecycle, supervisor, systemd
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.supervisor import Supervisor
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+
+ROLE = """trap 'echo $0 TERM >>$2/signals; exit' TERM; trap 'echo $0 USR1 >>$2/signals; exit' USR1
+echo '{"ready": true}' >/dev/fd/$KNARR_NOTIFY_FD; while :; do sleep 0.02; done"""
+
+
+@pytest.fixture
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervisor]:
+    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", ROLE])
+    made = Supervisor(Config(str(tmp_path), "n", "127.0.0.1", runtime="hollow"))
+    made.take_lock()
+    made.start_in_order()
+    while not made.announced:
+        made.turn()
+    yield made
+    made.stop()
+
+
+@pytest.mark.parametrize(("shutdown", "signal"), [(False, "TERM"), (True, "USR1")])
+def test_the_agent_stops_its_pods_only_at_shutdown_and_before_the_server_ends(
+    running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shutdown: bool, signal: str
+) -> None:
+    monkeypatch.setattr(systemd, "shutting_down", lambda: shutdown)
+    running.stop()
+    assert (tmp_path / "signals").read_text() == f"agent {signal}\ncontrollers TERM\nserver TERM\n"
+
+
+def test_a_unit_adopts_only_the_roles_in_its_cgroup(
+    running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = running.roles["server"].process
+    assert server is not None
+    monkeypatch.setattr(systemd, "cgroup_of", lambda pid: "/unit" if pid in (os.getpid(), server.pid) else "/session")
+    successor = Supervisor(running.config)
+    successor.adopt(own_cgroup_only=True)
+    assert [role.process for role in successor.roles.values()] == [server, None, None]
+    assert (tmp_path / "signals").read_text() == "agent TERM\ncontrollers TERM\n"
+    successor.stop()
+
+
+def test_a_stalled_server_is_reported_with_its_last_log_line(running: Supervisor) -> None:
+    running.config.paths.log("server").write_text("starting\nwaiting for a leader\n")
+    server = running.roles["server"]
+    running.announced, server.ready, server.deadline = False, False, Deadline(0)
+    with pytest.raises(Refusal, match=r"server is not ready after \d+ s: waiting for a leader"):
+        running.check_progress(server)
+
+
+@pytest.mark.parametrize(("program", "retried"), [("true", False), ("false", True)])
+def test_a_failed_certificate_check_is_repeated_soon(
+    running: Supervisor, monkeypatch: pytest.MonkeyPatch, program: str, retried: bool
+) -> None:
+    monkeypatch.setattr(supervisor, "command", lambda: [program])
+    running.renewal_at = 0
+    running.renew()
+    assert running.renewal is not None
+    running.renewal.wait()
+    running.renew()
+    assert (running.renewal_at <= time.monotonic() + supervisor.RENEWAL_RETRY_SECONDS) == retried
+
+
+@pytest.mark.parametrize(
+    ("ready", "failing", "expected"),
+    [
+        ("True", "False", None),
+        ("True", "True", "node n has failing tasks: images: disk full"),
+        ("False", "False", "node n is not Ready: no network"),
+    ],
+)
+def test_status_reports_the_conditions_of_the_node(
+    running: Supervisor, monkeypatch: pytest.MonkeyPatch, ready: str, failing: str, expected: str | None
+) -> None:
+    conditions = [
+        {"type": "Ready", "status": ready, "message": "no network"},
+        {"type": "TasksFailing", "status": failing, "message": "images: disk full"},
+    ]
+    bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
+    monkeypatch.setattr(health, "call", lambda *call, **_: health.Answer(200, bodies.get(call[2], b"{}"), Message()))
+    found = lifecycle.status(running.config)
+    problem = lifecycle.problem(found)
+    assert (problem and problem.message) == expected
+    assert ("images: disk full" in status.text(found)) == (failing == "True")
+
+
+def test_a_wait_that_gives_up_names_its_cause() -> None:
+    with pytest.raises(Refusal, match=r"gave up after \d+ s waiting for the node: no network"):
+        wait_until("the node", lambda: "no network", Deadline(0), "see the log")
