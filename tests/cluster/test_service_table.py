@@ -6,18 +6,24 @@ from __future__ import annotations
 
 import ctypes
 import os
+import socket
+import struct
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from ipaddress import IPv4Interface
 from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr.kits import netns
 from knarr.network import masquerade
+from knarr.network.attachments import Attachment
 from knarr.network.elements import Numbering, elements_of
 from knarr.network.nft import Nft, ServiceTable
+from knarr.network.port_guard import PortGuardTable, port_elements
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 CLONE_NEWNET = 0x40000000
@@ -334,3 +340,61 @@ def test_a_thousand_services_load_in_a_second_and_change_one_by_one(
     assert loaded < 5, f"{loaded:.2f} s"
     assert changed < 1, f"{changed:.2f} s"
     print(f"1,000 services: {loaded:.3f} s, one change: {changed:.3f} s")
+
+
+def packet_socket(namespace: str) -> socket.socket:
+    with open(f"/run/netns/{namespace}") as file, netns.entered(file.fileno()):
+        made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+        made.bind(("eth0", 3))  # all protocols
+    made.settimeout(30)
+    return made
+
+
+def ipv4_header(source: str, target: str) -> bytes:
+    """The Ethernet type and header for 8 bytes of an experimental protocol."""
+    header = struct.pack("!HHIBBH4s4s", 0x4500, 28, 0, 64, 253, 0, socket.inet_aton(source), socket.inet_aton(target))
+    checksum = -sum(struct.unpack("!10H", header)) % 0xFFFF
+    return b"\x08\x00" + header[:10] + checksum.to_bytes(2) + header[12:]
+
+
+def test_a_guarded_pod_sends_only_ipv4_from_its_own_addresses(in_node: Callable[..., Any]) -> None:
+    """Each frame ends with its name. The last one is always allowed, and ends the wait for the others."""
+    (own, peer), false = POD_ADDRESSES, "10.244.9.77"
+    with packet_socket(PODS[0]) as sender, packet_socket(PODS[1]) as receiver:
+        macs = [each.getsockname()[4] for each in (sender, receiver)]
+        ethernet, link_local = macs[1] + macs[0], socket.inet_pton(socket.AF_INET6, "fe80::1")
+        frames = {
+            b"false ip": ethernet + ipv4_header(false, peer),
+            b"falsemac": macs[1] + b"\x02false" + ipv4_header(own, peer),
+            b"falsearp": ethernet
+            + bytes.fromhex("08060001080006040002")
+            + macs[0]
+            + socket.inet_aton(false)
+            + bytes(10),
+            b"in ipv6 ": ethernet + bytes.fromhex("86dd600000000008fd40") + link_local * 2,
+            b"in vlan ": ethernet + bytes.fromhex("81000000") + ipv4_header(own, peer),
+            b"to all  ": ethernet + ipv4_header(own, "10.244.9.255"),
+            b"ordinary": ethernet + ipv4_header(own, peer),
+        }
+
+        def delivered() -> set[bytes]:
+            for name, frame in frames.items():
+                sender.send(frame + name)
+            seen: set[bytes] = set()
+            while b"ordinary" not in seen:
+                frame, (_, _, kind, *_) = receiver.recvfrom(2000)
+                if kind != socket.PACKET_OUTGOING:
+                    seen.add(frame[-8:])
+            return seen & frames.keys()
+
+        assert delivered() == frames.keys()
+        table, gateway = PortGuardTable(Nft()), IPv4Interface("10.244.9.1/24")
+        pods = [Attachment("", f"veth{i}", macs[i].hex(":"), "", POD_ADDRESSES[i], gateway, "", [], {}) for i in (0, 1)]
+        try:
+            in_node(table.apply, port_elements(pods, isolated={peer}))
+            assert delivered() == {b"ordinary"}
+            ip("-n", PODS[0], "neigh", "flush", "all")
+            wait_for_servers()
+            assert fetch(PODS[0], f"http://{peer}:8080/") == PODS[1]
+        finally:
+            in_node(table.remove)

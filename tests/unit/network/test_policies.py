@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
-from knarr.network.policies import Gate, State, joined, pod_of
+from knarr.network.policies import Gate, State, joined, pod_at, pod_of
 
 NODE = "here"
 
@@ -182,3 +182,31 @@ def test_the_order_of_changes_does_not_matter(changes: list[tuple[str, int, bool
 def test_pods_with_the_same_rules_share_a_chain() -> None:
     made = settled([policy(podSelector={})], [pod("a", "10.244.0.2"), pod("b", "10.244.0.3")])
     assert made.chains == {Gate("ingress", ())}
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"from": [{"ipBlock": {"cidr": "everybody"}}]},
+        {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["fd00::/8"]}}]},
+        {"ports": [{"port": 0}]},
+        {"ports": [{"port": ""}]},
+        {"from": [{"podSelector": {}}] * 200, "ports": [{"port": f"p{n}"} for n in range(200)]},
+    ],
+)
+def test_a_policy_that_cannot_be_used_isolates_its_pods(rule: dict[str, Any]) -> None:
+    state, warnings = State(NODE), list[str]()
+    state.put_pod(pod("web", "10.244.0.2"))
+    state.put_policy(policy(ingress=[rule]), warnings.append)
+    assert rules_of(state.settle(), "ingress", "10.244.0.2") == ["drop"]
+    assert [each.partition(":")[0] for each in warnings] == ["this policy allows no ingress"]
+
+
+def test_a_new_sandbox_does_not_inherit_the_rights_of_its_address() -> None:
+    state = State(NODE)
+    state.put_policy(policy("closed", policyTypes=["Egress"]))
+    state.put_policy(policy("open", policyTypes=["Egress"], podSelector={"matchLabels": {"app": "old"}}, egress=[{}]))
+    state.put_pod(pod("old", "10.244.0.2"))
+    assert rules_of(state.settle(), "egress", "10.244.0.2") == ["return", "drop"]
+    state.set_running([pod_at(pod("new", "", podIPs=[]), "10.244.0.2", here=True)])
+    assert rules_of(state.settle(), "egress", "10.244.0.2") == ["drop"]

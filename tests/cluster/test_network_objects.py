@@ -1,0 +1,177 @@
+"""Goal: no object keeps proxy, DNS, routes or policies from serving the others. Method: generated objects, including
+values that only the API's lenient fields accept, are given to each task beside a good one. A real kernel takes the
+result, in an empty network namespace."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+from knarr.client.events import Event
+from knarr.kits import netns
+from knarr.network import enforcer as enforcement
+from knarr.network.attachments import LocalPod, LocalPods
+from knarr.network.dns import ClusterDns
+from knarr.network.enforcer import Enforcer, NetworkError
+from knarr.network.health import HealthPorts
+from knarr.network.nft import Nft, ServiceTable
+from knarr.network.proxy import Proxy
+from knarr.network.reach import PodRoutes
+from knarr.network.services import SERVICE_NAME, Object
+from knarr.network.watches import Watch
+
+from .hosts import ip
+
+PODS = "10.244.0.0/16"
+SYNTAX = "1.1.1.1 }\nflush ruleset\n#"
+generated = settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
+
+
+def fields(optional: dict[str, Any] | None = None, **required: Any) -> st.SearchStrategy[Object]:
+    return st.fixed_dictionaries(required, optional=optional)
+
+
+def some(strategy: st.SearchStrategy[Any]) -> st.SearchStrategy[list[Any]]:
+    return st.lists(strategy, min_size=1, max_size=3)
+
+
+ODD = ["010.244.9.008", "::ffff:10.244.9.0", "10.96.0.5", "0.0.0.0", "0.1.2.3", "255.255.255.255", "192.0.2.255"]
+addresses = st.sampled_from([*ODD, "224.0.0.1", "", "db.invalid", SYNTAX]) | st.ip_addresses().map(str)
+ranges = st.builds("{}/{}".format, addresses, st.sampled_from(["0", "1", "08", "24", "32", "120"]))
+numbers = st.sampled_from([80, 65535, 70000, 0, -1])
+protocols = st.sampled_from(["TCP", "UDP", "SCTP", SYNTAX])
+names = st.sampled_from(["", "http", SYNTAX])
+ports = some(fields({"protocol": protocols, "name": names, "nodePort": numbers}, port=numbers))
+local = st.just("Local")
+service_specs = fields(
+    {
+        "externalIPs": some(addresses),
+        "loadBalancerSourceRanges": some(ranges),
+        "externalName": names,
+        "externalTrafficPolicy": local,
+        "internalTrafficPolicy": local,
+        "sessionAffinity": st.just("ClientIP"),
+    },
+    type=st.sampled_from(["ClusterIP", "LoadBalancer", "ExternalName"]),
+    clusterIP=st.sampled_from(["None", "010.96.0.6"]),
+    ports=ports,
+)
+slices = fields(
+    addressType=st.sampled_from(["IPv4", "IPv6", "FQDN"]),
+    endpoints=some(fields({"hostname": names, "nodeName": st.just("here")}, addresses=some(addresses))),
+)
+policy_rules = fields(
+    {
+        "from": some(fields(ipBlock=fields({"except": some(ranges)}, cidr=ranges)) | fields(podSelector=fields())),
+        "ports": some(fields({"protocol": protocols, "port": numbers | names, "endPort": numbers})),
+    }
+)
+
+
+@pytest.fixture(autouse=True)
+def nft(caplog: pytest.LogCaptureFixture) -> Iterator[Nft]:
+    with netns.empty():
+        ip("link", "add", "eth0", "up", "type", "bridge")
+        ip("address", "add", "192.0.2.1/24", "dev", "eth0")
+        made = Nft()
+        yield made
+        made.close()
+    assert [record.exc_text for record in caplog.get_records("call") if record.exc_info] == []
+
+
+def item(name: str, namespace: str = "d", **content: Any) -> Object:
+    meta = {"namespace": namespace, "name": name, "uid": name, "resourceVersion": "1", "labels": {SERVICE_NAME: name}}
+    return {"metadata": meta, **content}
+
+
+def deliver(watch: Watch, *items: Object) -> None:
+    watch.sink.page(json.dumps({"items": items}).encode())
+    watch.informer.synced.set()
+
+
+def proxy_beside_a_good_service(nft: Nft, service: Object, endpoints: Object) -> list[Event]:
+    events: list[Event] = []
+    dns = ClusterDns("cluster.local", Path(), "10.96.0.10", nft)
+    proxy = Proxy(Mock(), events.append, "here", ServiceTable(nft, PODS), dns)
+    deliver(proxy.services, item("bad", **service))
+    deliver(proxy.slices, item("bad", **endpoints))
+    proxy.state.settle(dns)
+    deliver(proxy.services, item("good", spec={"clusterIP": "10.96.0.5", "ports": [{"port": 80}]}))
+    deliver(proxy.slices, item("good", ports=[{"port": 8080}], endpoints=[{"addresses": ["10.244.0.2"]}]))
+    asyncio.run(proxy.step(HealthPorts()))
+    assert "10.96.0.5 . tcp . 80 : goto of_1" in nft.run("list map ip knarr services")
+    assert "10.244.0.2 . 8080" in nft.run("list map ip knarr endpoints")
+    assert "10.96.0.5 " not in nft.run("list map ip knarr guarded")
+    return events
+
+
+@generated
+@given(service_specs, some(fields(ip=addresses)), slices, numbers)
+def test_any_service_leaves_the_others_working(
+    nft: Nft, spec: Object, ingress: list[Object], endpoints: Object, target: int
+) -> None:
+    service = {"spec": spec, "status": {"loadBalancer": {"ingress": ingress}}}
+    targets = [port | {"port": target} for port in spec["ports"]]
+    events = proxy_beside_a_good_service(nft, service, endpoints | {"ports": targets})
+    assert {event.regarding["name"] for event in events} <= {"bad"}
+
+
+@pytest.mark.parametrize(
+    ("spec", "endpoints", "kind", "message"),
+    [
+        ({"externalIPs": ["10.96.0.05"]}, {}, "Service", "10.96.0.5 is another Service's cluster IP"),
+        ({}, {"ports": [{"port": 70000}]}, "EndpointSlice", "70000 is not a port number"),
+        ({"clusterIP": "None"}, {"addressType": "FQDN"}, "EndpointSlice", "address type FQDN are ignored"),
+    ],
+)
+def test_an_unusable_value_gets_an_event(nft: Nft, spec: Object, endpoints: Object, kind: str, message: str) -> None:
+    (event,) = proxy_beside_a_good_service(
+        nft,
+        {"spec": {"clusterIP": "10.96.0.6", "ports": [{"port": 80}], **spec}},
+        {"ports": [{"port": 80}], "endpoints": [{"addresses": ["10.244.0.3"]}], **endpoints},
+    )
+    assert (event.type, event.regarding["kind"], event.regarding["name"]) == ("Warning", kind, "bad")
+    assert message in event.message
+
+
+@generated
+@given(addresses, ranges | st.just("10.244.9.0/24"))
+def test_any_node_leaves_the_routes_to_the_others(address: str, cidr: str) -> None:
+    routes = PodRoutes(Mock(), Mock(), "here", PODS, always_tunnel=False)
+    nodes = [("here", "192.0.2.1", "10.244.1.0/24"), ("bad", address, cidr), ("good", "192.0.2.2", "10.244.2.0/24")]
+    for name, internal, pods in nodes:
+        status = {"addresses": [{"type": "InternalIP", "address": internal}]}
+        deliver(routes.nodes, item(name, "", spec={"podCIDR": pods}, status=status))
+    ip("route", "flush", "proto", "107")
+    asyncio.run(routes.step())
+    listed = ip("route", "show", "proto", "107")
+    assert "10.244.2.0/24 via 192.0.2.2" in listed
+    assert all(line.startswith("10.244.") for line in listed.splitlines())
+
+
+@generated
+@given(policy_rules, addresses, fields(name=names, protocol=protocols, containerPort=numbers))
+def test_any_policy_isolates_its_pods(nft: Nft, rule: Object, address: str, port: Object) -> None:
+    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, LocalPods(list, "knarr0", Path()))
+    deliver(enforcer.namespaces)
+    deliver(enforcer.policies, item("bad", spec={"ingress": [rule]}), item("good", spec={"policyTypes": ["Egress"]}))
+    for name, own in (("bad", address), ("good", "10.244.0.2")):
+        spec = {"nodeName": "here", "containers": [{"ports": [port]}]}
+        deliver(enforcer.pods, item(name, spec=spec, status={"podIPs": [{"ip": own}]}))
+    asyncio.run(enforcer.step())
+    for direction in ("ingress", "egress"):
+        assert "10.244.0.2 : jump allow_" in nft.run(f"list map ip knarr-policies {direction}")
+
+
+def test_a_pod_does_not_start_while_the_policies_are_unknown(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(enforcement, "SECURE_SECONDS_MAX", 0.01)
+    pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.244.0.2",))], "knarr0", Path())
+    with pytest.raises(NetworkError, match="the API server has not listed the networkpolicies"):
+        asyncio.run(Enforcer(Mock(), Mock(), "here", nft, PODS, pods).secure_pod("new"))
