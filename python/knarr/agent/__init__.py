@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from .config import AgentConfig, instance_id
+from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 from .errors import AgentError
 
 if TYPE_CHECKING:
@@ -27,6 +27,7 @@ DOCKER_SECONDS = 3.0
 """How long `knarr up` waits for a Docker Engine."""
 
 __all__ = [
+    "SHUTDOWN_SIGNAL",
     "AgentConfig",
     "AgentError",
     "end_lost_node",
@@ -44,16 +45,17 @@ def run(
     on_ready: Callable[[], None] | None = None,
     companions: Sequence[CompanionTask] = (),
 ) -> None:
-    """Run the node until SIGTERM or SIGINT. Containers keep running. Blocks, and creates its own event loop.
+    """Run the node until SIGTERM or SIGINT, which leave containers running, or SHUTDOWN_SIGNAL. Blocks, and creates
+    its own event loop.
 
-    on_ready: called once, when the node is registered and Ready. companions: coroutines of the service proxy and DNS.
+    on_ready: called once, when the node is registered and Ready. companions: further tasks to supervise.
     Raises AgentError when the node cannot be started.
     """
     import os
 
     import uvloop
 
-    from .agent import connection_of, serve
+    from .main import connection_of, serve
 
     connection = connection_of(config)
     # Volumes are read by users of all kinds; private files get an explicit mode.
@@ -105,7 +107,9 @@ def _check_machine(cri: str | None, docker: str | None) -> None:
         raise AgentError("ip is not installed", "apt-get install iproute2")
 
 
-def remove_node(data_dir: str, cri: str | None, node_name: str, docker: str | None = None) -> None:
+def remove_node(
+    data_dir: str, cri: str | None, node_name: str, docker: str | None = None, cni_bin_dir: str | None = None
+) -> None:
     """The part of `knarr down` after the agent has stopped: removes pods, mounts, cgroups, links and knarr's own
     containerd.
 
@@ -116,10 +120,10 @@ def remove_node(data_dir: str, cri: str | None, node_name: str, docker: str | No
     from .drain import drain_and_remove
     from .runtime import RuntimeCallError
 
-    config = node_config(data_dir, node_name, cri or "", docker)
+    config = node_config(data_dir, node_name, cri or "", docker, cni_bin_dir)
     try:
         asyncio.run(drain_and_remove(config))
-    except RuntimeCallError as error:
+    except (RuntimeCallError, OSError) as error:
         log = config.data_dir / "agent" / "containerd" / "containerd.log"
         own = cri is None and docker is None
         raise AgentError(str(error).partition("\n")[0], "run it again" + (f"; see {log}" if own else "")) from None
@@ -145,7 +149,9 @@ def node_id(data_dir: str, node_name: str) -> str:
     return instance_id(node_config(data_dir, node_name, ""))
 
 
-def node_config(data_dir: str, node_name: str, cri: str, docker: str | None = None) -> AgentConfig:
+def node_config(
+    data_dir: str, node_name: str, cri: str, docker: str | None = None, cni_bin_dir: str | None = None
+) -> AgentConfig:
     """The information that is needed to remove a node, or to find its images. docker: None for other runtimes."""
     folder = Path(data_dir)
     return AgentConfig(
@@ -156,4 +162,5 @@ def node_config(data_dir: str, node_name: str, cri: str, docker: str | None = No
         runtime="cri" if docker is None else "docker",
         cri_endpoint=cri,
         docker_endpoint=docker or "",
+        cni_bin_dirs=(cni_bin_dir,) if cni_bin_dir else AgentConfig.cni_bin_dirs,
     )

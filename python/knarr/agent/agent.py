@@ -3,24 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
-import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 from knarr.client import Connection, HttpClient, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
-from knarr.kits.tasks import TaskSet
+from knarr.kits.quantity import amount, whole
+from knarr.kits.tasks import Latch, TaskFailure, TaskSet, describe_error, report_healthy
 from knarr.network import links, masquerade
 from knarr.network.nft import NftError
 
-from . import cni, hostpaths, netns
+from . import cni, figures, hostpaths, netns, shutdown
 from .access import Access
 from .admission import admit
-from .cgroups import Cgroups
+from .cgroups import Cgroups, parent_path
 from .config import AgentConfig, instance_id
 from .containerd import Containerd
 from .containers import log_path
@@ -30,15 +32,18 @@ from .housekeeping import Housekeeper
 from .images import Images
 from .listening import listening
 from .logs import rotate
-from .node import NODES, NodeStatus, pod_cidrs
+from .machine import check_reserved, unreserved
+from .node import NODES, STATUS_TASK, NodeStatus, pod_cidrs
 from .objects import SERVICES, Objects, Tokens
 from .observed import Rejection
 from .pleg import Pleg
 from .podspec import NodeFacts
 from .pressure import THRESHOLDS, refusal
+from .qos import QosGroups
 from .registries import Registries
 from .reporter import PODS
 from .resize import Hindrance, hindrance
+from .resolver import read_resolv_conf
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from .serve import NodeApi
 from .server import Handlers
@@ -47,16 +52,21 @@ from .status import Host
 from .volumes import teardown
 from .worker import PodWorker
 
+if TYPE_CHECKING:
+    from .networking import Networking
+
 log = logging.getLogger(__name__)
 
 ROTATE_SECONDS = 10.0
 FACTS_SECONDS = 10.0
+SLOW_SECONDS = 15.0
+"""After this long, the agent says what its start is waiting for."""
 USER_AGENT = "knarr-agent"
 
 
 @dataclass(frozen=True)
 class Companion:
-    """What else runs in the agent's process (service proxy, DNS, images of the cluster) is given: the node's client,
+    """What else runs in the agent's process (the cluster's images, the masters' list) is given: the node's client,
     its configuration, its Node object as it is now; what its server answers by, and whom to tell which images were
     loaded."""
 
@@ -79,11 +89,15 @@ class Agent:
         self._tasks = TaskSet("agent")
         self._client = HttpClient(connection, user_agent=USER_AGENT)
         self._watch_client = HttpClient(connection, user_agent=USER_AGENT)
+        self._clients = [self._client, self._watch_client]
         self._containerd: Containerd | None = None
         self._registries = Registries.of(config)
         self.workers: dict[str, PodWorker] = {}
         self._found: dict[str, tuple[list[Sandbox], list[Container]]] = {}
         self._ending: set[str] = set()
+        self._unadmitted: dict[str, dict[str, Any]] = {}
+        self._node_changed = Latch()
+        self._qos: QosGroups | None = None
         self._started = time.time()
         self._services = ObjectSink()
         self._cidrs: tuple[str, ...] = ()
@@ -103,14 +117,20 @@ class Agent:
             await asyncio.to_thread(self._registries.load)
         self.recorder = NodeRecorder(self._client, config.node_name)
         self.node = NodeStatus(self._client, config, self._network_missing)
+        check_reserved(self.node.machine, config)
+        if config.own_network:
+            await asyncio.to_thread(cni.recover_after_boot, config.cni_dir / "ipam", config.bridge)
         # The runtime takes its time to start; the pod network is there when it looks.
-        self._registering = self._tasks.spawn(self._register(), "register")
+        self._registering = self._supervise("registration", self._register)
         self.runtime = self.node.runtime = await self._start_runtime()
         info = await self.runtime.info()
         host = Host((config.node_ip,), info.name)
         self.objects = Objects(lambda: HttpClient(self._connection, user_agent=USER_AGENT), self._object_changed)
         self.tokens = Tokens(self._client)
         real = config.real
+        self._cgroups, self._cgroup_driver = Cgroups.detect() if real else None, info.cgroup_driver
+        if self._cgroups is not None:
+            await self._start_qos(self._cgroups)
         self._pleg = Pleg(self.runtime, instance_id(config), lambda: self.workers, self._orphan)
         self._shared = Shared(
             runtime=self.runtime,
@@ -119,7 +139,7 @@ class Agent:
             images=Images(self.runtime, registries=self._registries),
             objects=self.objects,
             tokens=self.tokens,
-            cgroups=Cgroups.detect() if real else None,
+            cgroups=self._cgroups,
             host=host,
             facts=self.facts,
             services=lambda: tuple(self._services.objects.values()),
@@ -140,6 +160,7 @@ class Agent:
             THRESHOLDS if config.eviction_hard is None else config.eviction_hard,
             lambda: {config.sandbox_image, *self.node.loaded},
             self.node.look,
+            whole(amount(config.system_reserved, "memory")),
         )
         self.node.pressures = lambda: self.keeper.pressures.now
         if real:
@@ -155,6 +176,7 @@ class Agent:
             config.volumes_dir,
         )
         self.handlers.cgroups = self._shared.cgroups
+        self.handlers.read_node = lambda: self._client.get(NODES, config.node_name)
         self._api = NodeApi(config, self.handlers, Access(self._client, config.node_name))
         self._pods = Informer(
             self._watch_client, PODS, ObjectSink(self._pod_changed), field_selector=f"spec.nodeName={config.node_name}"
@@ -167,38 +189,73 @@ class Agent:
         await self._tasks.close()
         await self.objects.close()
         await self.runtime.close()
-        for client in (self._client, self._watch_client):
+        for client in self._clients:
             await client.close()
         if self._containerd is not None:
             await self._containerd.stop()
 
     async def serve(self, companions: Sequence[CompanionTask] = ()) -> None:
         """Register, find what runs, start everything. Returns when the node is registered and its pods are known."""
-        self._api.start()
+        self._api.start(self.node.health)
         self._found = await self._pleg.snapshot()
-        spawn = self._tasks.spawn
+        supervise = self._supervise
         if self._containerd is not None:
-            spawn(self._containerd.supervise(), "containerd")
-        spawn(self._service_informer.run(), "services")
-        await self._registering
-        await self.node.begin()
-        spawn(self.node.run_lease(), "lease")
-        spawn(self.node.run_status(), "status")
-        spawn(self.recorder.run(), "events")
-        spawn(self._pleg.run_events(), "runtime-events")
+            supervise("containerd", self._containerd.supervise, critical=False)  # the runtime's status decides Ready
+        supervise("service-watch", self._service_informer.run)
+        await self._wait_for("the API server to register the node", self._registering)
+        await self._wait_for("the API server to accept the node's status", self.node.begin())
+        supervise("node-lease", self.node.run_lease, critical=False)  # an expired Lease speaks for itself
+        supervise(STATUS_TASK, self.node.run_status)
+        supervise("events", self.recorder.run, critical=False)
+        supervise("runtime-events", self._pleg.run_events, critical=False)  # the lists take over
         self.recorder.node("Normal", "Starting", "Starting kubelet.")
-        await self._service_informer.synced.wait()
-        spawn(self._pods.run(), "pods")
-        await self._pods.synced.wait()
+        await self._wait_for("the API server to list the Services", self._service_informer.synced.wait())
+        network = self._create_network()
+        supervise("pod-watch", self._pods.run)
+        await self._wait_for("the API server to list the node's pods", self._pods.synced.wait())
+        if network is not None:
+            supervise("network", network.run)
         await self._remove_strangers()
         self.synced.set()
-        spawn(self._pleg.run_lists(), "lists")
+        supervise("container-list", self._pleg.run_lists)
+        if self._qos is not None:
+            supervise("cgroups", self._qos.run, critical=False)
         if self.config.real:  # hollow containers write nothing and use nothing
-            spawn(self._rotate(), "rotate")
-            spawn(self.keeper.run(), "housekeeping")
-        spawn(self._follow_node(), "node")
-        for companion in companions:
-            spawn(self._companion(companion), "companion")
+            supervise("log-rotation", self._rotate, critical=False)
+            supervise("eviction", self.keeper.run, critical=False)
+        if self.config.host_paths and hostpaths.owned(self.config):
+            supervise("log-links", self._link_logs, critical=False)
+        supervise("node-watch", self._follow_node, critical=False)
+        for number, companion in enumerate(companions):
+            name = getattr(companion, "__name__", f"companion-{number}").replace("_", "-")
+            supervise(name, partial(self._companion, companion), critical=False)
+
+    async def shut_down(self) -> None:
+        """Stop all pods gracefully, because the host shuts down."""
+        log.info("the host shuts down: stopping pods=%d", len(self.workers))
+        self.node.shutting_down = True
+        if self.node.registered.is_set():
+            reporting = self._tasks.spawn(self.node.report_problem(), "shutdown")
+            await asyncio.wait((reporting,), timeout=1.0)
+        await shutdown.stop_pods(lambda: list(self.workers.values()))
+        if self._found:
+            await shutdown.stop_containers(self.runtime, instance_id(self.config))
+
+    def _supervise(self, name: str, run: Callable[[], Awaitable[object]], critical: bool = True) -> asyncio.Task[None]:
+        """critical: the node is NotReady while this task fails."""
+        return self._tasks.supervise(name, run, critical=critical, health=self.node.health)
+
+    async def _wait_for(self, what: str, wait: Awaitable[object]) -> None:
+        """A node outwaits any outage of its masters, but says so in its log and, if it can, in its Node."""
+        waiting = asyncio.ensure_future(wait)
+        try:
+            while not (await asyncio.wait((waiting,), timeout=SLOW_SECONDS))[0]:
+                log.warning("still waiting for %s", what)
+                self.node.health.set("startup", TaskFailure(f"waiting for {what}", critical=True))
+            waiting.result()
+        finally:
+            waiting.cancel()
+            self.node.health.set("startup", None)
 
     async def _companion(self, companion: CompanionTask) -> None:
         node = self.node
@@ -217,8 +274,10 @@ class Agent:
 
             return await start(config, self._registries)
         from .runtime.cri import CriRuntime
+        from .runtime_wait import wait_for_cri
 
         if config.cri_endpoint:
+            await wait_for_cri(config.cri_endpoint)
             return CriRuntime(config.cri_endpoint)
         try:
             await asyncio.to_thread(netns.share)
@@ -228,6 +287,34 @@ class Agent:
         await self._containerd.start()
         return CriRuntime(self._containerd.endpoint)
 
+    def _create_network(self) -> Networking | None:
+        """Before the first worker, because no container may start ahead of its policies."""
+        config = self.config
+        if not config.real or config.proxy_kubeconfig is None:
+            return None
+        from .networking import Networking
+
+        client = HttpClient(load_kubeconfig(config.proxy_kubeconfig))
+        self._clients.append(client)
+        network = Networking(config, client, self.recorder, lambda: self._cidrs, self.workers)
+        self._shared.secure_pod = network.secure_pod
+        return network
+
+    async def _start_qos(self, cgroups: Cgroups) -> None:
+        config = self.config
+        self._qos = QosGroups(
+            cgroups,
+            instance_id(config),
+            self._cgroup_driver,
+            lambda: unreserved(self.node.machine, config),
+            lambda: [w.pod for w in self.workers.values() if not w.ended],
+            limit_pids="pid" in config.system_reserved,
+        )
+        try:
+            await self._qos.prepare()
+        except OSError as error:  # its task retries and reports it
+            log.warning("could not create the cgroup of all pods: error=%s", error)
+
     def _annotations(self, uid: str) -> Mapping[str, str] | None:
         worker = self.workers.get(uid)
         return None if worker is None else worker.pod["metadata"].get("annotations") or {}
@@ -235,12 +322,17 @@ class Agent:
     def _network_missing(self) -> str:
         if not self.config.own_network or self._cidrs:
             return ""
+        if pod_cidrs(self.node.node):
+            return "container runtime network not ready: the pod network is not configured yet"
         why = "no pod CIDR is left for this node" if self.node.lacks_range() else "the node has no pod CIDR yet"
         return f"container runtime network not ready: {why}"
 
     async def _register(self) -> None:
         await self.node.register()
-        self._take_pod_cidrs()
+        if self.config.own_network:
+            with contextlib.suppress(NftError, OSError):  # the task retries and reports it
+                self._take_pod_cidrs()
+            self._supervise("pod-cidr", self._follow_pod_cidrs)
         if self.node.lacks_range():
             name = self.config.node_name
             self.recorder.node("Normal", "CIDRNotAvailable", f"Node {name} status is now: CIDRNotAvailable")
@@ -248,17 +340,19 @@ class Agent:
     def _take_pod_cidrs(self) -> None:
         """Make the pod network for the ranges that the Node has."""
         config, cidrs = self.config, pod_cidrs(self.node.node)
-        if not config.own_network or not cidrs or cidrs == self._cidrs:
+        if not cidrs or cidrs == self._cidrs:
             return
-        try:
-            masquerade.load(config.bridge, cidrs, config.cluster_cidr)
-            mtu = links.mtu(config.node_ip)
-            cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
-        except (NftError, OSError) as error:
-            # the node goes on saying that it has no network; the next word of it is the next try
-            log.error("could not configure the pod network: error=%s", error)
-        else:
-            self._cidrs = cidrs
+        masquerade.load(config.bridge, cidrs, config.cluster_cidr)
+        mtu = links.mtu(config.node_ip)
+        cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
+        self._cidrs = cidrs
+        self.node.look()
+
+    async def _follow_pod_cidrs(self) -> None:
+        while True:
+            self._take_pod_cidrs()
+            report_healthy()
+            await self._node_changed.wait()
 
     async def _follow_node(self) -> None:
         """What others write to the Node: labels, its range of addresses, conditions that are this agent's to tell."""
@@ -268,7 +362,7 @@ class Agent:
                 self.node.gone()
                 return
             self.node.seen(node)
-            self._take_pod_cidrs()
+            self._node_changed.set()
 
         name = f"metadata.name={self.config.node_name}"
         await Informer(self._watch_client, NODES, ObjectSink(changed), field_selector=name).run()
@@ -282,10 +376,6 @@ class Agent:
 
     def _read_facts(self) -> NodeFacts:
         config = self.config
-        try:
-            resolv_conf = config.resolv_conf.read_text()
-        except OSError:
-            resolv_conf = ""
         return NodeFacts(
             instance=instance_id(config),
             name=config.node_name,
@@ -295,8 +385,11 @@ class Agent:
             logs_dir=config.logs_dir.resolve(),
             cluster_dns=config.cluster_dns,
             cluster_domain=config.cluster_domain,
-            resolv_conf=resolv_conf,
+            resolv_conf=read_resolv_conf(config.resolv_conf),
             real=config.real,
+            cgroup_driver=self._cgroup_driver,
+            unified=self._cgroups.container_settings() if self._cgroups is not None else {},
+            pod_max_pids=config.pod_max_pids,
         )
 
     def _counters(self) -> Mapping[str, float]:
@@ -305,7 +398,7 @@ class Agent:
             "kubelet_running_pods": sum(any(s.ready for s in w.sandboxes.values()) for w in self.workers.values()),
             'kubelet_running_containers{container_state="running"}': running,
             "kubelet_desired_pods": len(self.workers),
-            f'kubelet_node_name{{node="{self.config.node_name}"}}': 1,
+            f'kubelet_node_name{{node="{figures.escape_label(self.config.node_name)}"}}': 1,
             "process_start_time_seconds": self._started,
             "process_cpu_seconds_total": time.process_time(),
             "knarr_agent_events_dropped_total": self.recorder.dropped,
@@ -316,15 +409,39 @@ class Agent:
     def _pod_changed(self, event: str, pod: dict[str, Any], _before: dict[str, Any] | None) -> None:
         uid = pod["metadata"]["uid"]
         worker = self.workers.get(uid)
+        if self._qos is not None:
+            self._qos.changed.set()
         if event == "DELETED":
+            self._unadmitted.pop(uid, None)
             if worker is not None:
                 worker.deleted()
+        elif uid in self._unadmitted:
+            self._unadmitted[uid] = pod
+        else:
+            try:
+                self._take_pod(pod)
+            except Exception as error:  # one bad pod must not stop the watch of all
+                log.exception("could not admit or update a pod: uid=%s", uid)
+                self.recorder.pod(pod, "Warning", "FailedSync", f"error syncing pod: {describe_error(error)}")
+                self._unadmitted[uid] = pod
+                name = f"pod/{pod['metadata']['namespace']}/{pod['metadata']['name']}/admission"
+                self._supervise(name, partial(self._retry_pod, uid), critical=False)
+
+    async def _retry_pod(self, uid: str) -> None:
+        if uid in self._unadmitted:
+            self._take_pod(self._unadmitted[uid])
+            del self._unadmitted[uid]
+
+    def _take_pod(self, pod: dict[str, Any]) -> None:
+        """Pass a revision of a pod to its worker, or admit the pod and start one."""
+        uid = pod["metadata"]["uid"]
+        if uid in self.workers:
+            self.workers[uid].update(pod)
             return
-        if worker is not None:
-            worker.update(pod)
+        if self.node.shutting_down:
             return
         status = pod.get("status") or {}
-        sandboxes, containers = self._found.pop(uid, ([], []))
+        sandboxes, containers = self._found.get(uid, ([], []))
         worker = PodWorker(self._shared, pod, tuple(sandboxes), tuple(containers))
         unsure = False
         if not sandboxes and status.get("phase") not in ("Succeeded", "Failed") and not status.get("startTime"):
@@ -333,6 +450,7 @@ class Agent:
             if rejection is not None and not unsure:
                 self._reject(worker, rejection)
         self.workers[uid] = worker
+        self._found.pop(uid, None)
         self._tasks.spawn(self._work(worker, unsure), f"pod/{pod['metadata']['name']}")
 
     def _judge(self, worker: PodWorker) -> Rejection | None:
@@ -370,12 +488,14 @@ class Agent:
         """Sandboxes of ours whose pods went while no agent was here, and what is left of such pods on the disk."""
         for uid, (sandboxes, _) in self._found.items():
             self._orphan(uid, sandboxes)
-        self._found = {}
+        self._found = {uid: found for uid, found in self._found.items() if uid in self._unadmitted}
         for folder in self.config.pods_dir.iterdir():
-            if folder.name not in self.workers and folder.name not in self._ending:
+            if all(folder.name not in known for known in (self.workers, self._ending, self._unadmitted)):
                 await self._remove_folder(folder.name)
 
     def _orphan(self, uid: str, sandboxes: list[Sandbox]) -> None:
+        if uid in self._unadmitted or self.node.shutting_down:
+            return  # it may have no worker although its object exists
         if uid in self._ending or (not self.synced.is_set() and uid in self.workers):
             return
         self._ending.add(uid)
@@ -393,20 +513,27 @@ class Agent:
     async def _remove_folder(self, uid: str) -> None:
         try:
             await asyncio.to_thread(teardown, self.config.pods_dir / uid, self._shared.mounts)
+            if self._cgroups is not None:
+                for qos in ("Guaranteed", "Burstable", "BestEffort"):
+                    path = parent_path(instance_id(self.config), qos, uid, self._cgroup_driver)
+                    await asyncio.to_thread(self._cgroups.remove, path, True)
         except OSError as error:
-            log.warning("could not remove a pod's folder: uid=%s error=%s", uid, error)
+            log.warning("could not remove a pod's directory or cgroup: uid=%s error=%s", uid, error)
 
     # Logs
 
     async def _rotate(self) -> None:
         while True:
-            if self.config.host_paths:
-                await asyncio.to_thread(hostpaths.keep_links, self._log_links())
             await asyncio.sleep(ROTATE_SECONDS)
             for worker in list(self.workers.values()):
                 for container in list(worker.containers.values()):
                     if container.state is ContainerState.RUNNING:
                         await self._rotate_one(worker, container)
+
+    async def _link_logs(self) -> None:
+        while True:
+            await asyncio.to_thread(hostpaths.keep_links, self._log_links())
+            await asyncio.sleep(ROTATE_SECONDS)
 
     def _log_links(self) -> dict[str, str]:
         workers = self.workers.values()
@@ -423,35 +550,3 @@ class Agent:
             await self.runtime.reopen_log(container.id)
         except (OSError, RuntimeCallError) as error:
             log.warning("could not rotate a log: path=%s error=%s", path, error)
-
-
-async def serve(
-    config: AgentConfig,
-    connection: Connection,
-    on_ready: Callable[[], None] | None,
-    companions: Sequence[CompanionTask],
-) -> None:
-    """Until SIGTERM or SIGINT. Raises AgentError when the node cannot be brought up."""
-    stop = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
-    async with Agent(config, connection) as agent:
-        starting = asyncio.create_task(_start(agent, on_ready, companions))
-        stopping = asyncio.create_task(stop.wait())
-        await asyncio.wait((starting, stopping), return_when=asyncio.FIRST_COMPLETED)
-        if starting.done():
-            starting.result()
-        await stopping
-        starting.cancel()
-
-
-async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
-    await agent.serve(companions)
-    await agent.node.ready.wait()
-    if on_ready is not None:
-        on_ready()
-
-
-def connection_of(config: AgentConfig) -> Connection:
-    return load_kubeconfig(config.kubeconfig)

@@ -6,7 +6,9 @@
 
 This is kubelet's layout, below a root directory of knarr's own: a kubelet on the same machine would remove unknown
 pods below /kubepods. The path is passed to the CRI as cgroup_parent, and the runtime creates the containers' cgroups
-in it.
+in it. With the systemd driver the groups are slices (slices.py):
+
+    /knarrID.slice/knarrID-burstable.slice/knarrID-burstable-podUID.slice
 """
 
 from __future__ import annotations
@@ -20,13 +22,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
-from .runtime import Limits
+from . import slices
+from .resources import cpu_weight
+from .runtime import CgroupDriver, Limits
 
 log = logging.getLogger(__name__)
 
 ROOT = Path("/sys/fs/cgroup")
 V1_CONTROLLERS = ("cpu", "memory", "pids", "cpuset")
 V2_CONTROLLERS = "+cpu +memory +pids +cpuset"
+LIMIT_FILES = ("cpu.max", "cpu.cfs_quota_us", "memory.max", "memory.limit_in_bytes", "pids.max")
 
 
 class Interface(NamedTuple):
@@ -54,10 +59,28 @@ class Accounts:
     throttled_ns: int = 0
 
 
-def parent_path(instance: str, qos: str, uid: str) -> str:
+def root_path(instance: str, driver: CgroupDriver) -> str:
+    """The group that holds all pods of an agent."""
+    return slices.path_of(f"knarr{instance}") if driver == "systemd" else f"/knarr-{instance}"
+
+
+def class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> str:
+    """The group that holds the pods of a QoS class, or a group below it."""
+    parts = below if qos == "Guaranteed" else (qos.lower(), *below)
+    if driver == "systemd":
+        return slices.path_of(f"knarr{instance}", *parts)
+    return "/".join((root_path(instance, driver), "kubepods", *parts))
+
+
+def parent_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgroupfs") -> str:
     """The CRI's cgroup_parent for a pod. qos: Guaranteed, Burstable or BestEffort."""
-    middle = "" if qos == "Guaranteed" else f"{qos.lower()}/"
-    return f"/knarr-{instance}/kubepods/{middle}pod{uid}"
+    return class_path(instance, qos, driver, f"pod{uid}")
+
+
+def missing_controller(name: str) -> str:
+    """The message for a controller that the kernel does not offer."""
+    text = f"the {name} cgroup controller is not available, so {name} limits cannot be enforced"
+    return f"{text} (add cgroup_enable=memory to the kernel command line and reboot)" if name == "memory" else text
 
 
 @dataclass(frozen=True)
@@ -82,8 +105,27 @@ class Cgroups:
             if hierarchy.is_dir() and not hierarchy.is_symlink():
                 yield hierarchy.name, hierarchy / relative
 
-    def create(self, path: str, limits: Limits) -> None:
-        """Make the pod's group and set its limits. A controller the machine lacks is left out, as kubelet does."""
+    def has(self, controller: str) -> bool:
+        if self.unified:
+            return controller in (self.root / "cgroup.controllers").read_text().split()
+        return (self.root / controller).is_dir()
+
+    def container_settings(self) -> dict[str, str]:
+        """What every container gets on v2: an OOM kill ends all of its processes, and it does not swap."""
+        if not self.unified or not self.has("memory"):
+            return {}
+        # The runtime fails on a file that the kernel lacks. The root group never has these.
+        settings = {"memory.oom.group": "1", "memory.swap.max": "0"}
+        return {name: value for name, value in settings.items() if any(self.root.glob(f"*/{name}"))}
+
+    def create(self, path: str, limits: Limits, pids: int | None = None) -> None:
+        """Create a group or update its limits. Raises OSError, also if a limit cannot be enforced."""
+        for controller, limit in (("memory", limits.memory), ("cpu", limits.cpu_quota > 0), ("pids", pids)):
+            if limit and not self.has(controller):
+                raise OSError(missing_controller(controller))
+        if path.endswith(slices.SUFFIX):
+            slices.start(Path(path).name, limits, pids)
+            return
         for controller, folder in self._folders(path):
             if self.unified:
                 self._enable(folder)
@@ -92,14 +134,15 @@ class Cgroups:
             folder.mkdir(parents=True, exist_ok=True)
             if controller == "cpuset":
                 self._inherit_cpuset(folder)
-            for name, value in self._settings(controller, limits):
-                _write(folder / name, value)
+            for name, value in self._settings(controller, limits, pids):
+                _write(folder / name, value, required=name in LIMIT_FILES and not value.startswith(("max", "-1")))
 
-    def _settings(self, controller: str, limits: Limits) -> Iterator[tuple[str, str]]:
+    def _settings(self, controller: str, limits: Limits, pids: int | None) -> Iterator[tuple[str, str]]:
         period = limits.cpu_period or 100_000
+        if self.unified or controller == "pids":
+            yield "pids.max", str(pids or "max")
         if self.unified:
-            shares = limits.cpu_shares or 2
-            yield "cpu.weight", str(1 + (shares - 2) * 9999 // 262142)
+            yield "cpu.weight", str(cpu_weight(limits.cpu_shares))
             yield "cpu.max", f"{limits.cpu_quota if limits.cpu_quota > 0 else 'max'} {period}"
             yield "memory.max", str(limits.memory) if limits.memory else "max"
             return
@@ -125,15 +168,40 @@ class Cgroups:
 
     def remove(self, path: str, kill: bool = False) -> None:
         """Remove the group and those inside. kill: end what still runs in it (a process that left its container)."""
-        for _, folder in self._folders(path):
-            if not folder.is_dir():
-                continue
-            groups = [Path(base) for base, _, _ in os.walk(folder, topdown=False)]
-            for group in groups:
-                _remove(group, kill)
+        folders = [folder for _, folder in self._folders(path)]
+        groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
+        if groups and kill and path.endswith(slices.SUFFIX):
+            for group in groups:  # otherwise systemd gives them another grace period
+                _kill(group)
+            slices.stop(Path(path).name)
+        for group in groups:
+            _remove(group, kill)
+
+    def remove_node(self, instance: str) -> None:
+        """Kill all pods of an agent and remove its groups, whichever driver created them. Raises OSError."""
+        self.remove(root_path(instance, "cgroupfs"), kill=True)
+        self.remove(root_path(instance, "systemd"), kill=True)
+
+    def _directory(self, controller: str, path: str) -> Path:
+        return self.root / ("" if self.unified else controller) / path.lstrip("/")
+
+    def _container(self, path: str) -> str:
+        """The group of the container POD/ID. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
+        parent, _, container_id = path.rpartition("/")
+        found = self._directory("memory", parent).glob(f"*{container_id}*")
+        # CRI-O's monitor has the same id after a longer prefix.
+        return f"{parent}/{min((group.name for group in found), key=len, default=container_id)}"
+
+    def working_set(self, path: str) -> int:
+        """The group's memory in bytes, less the cache that is easy to reclaim."""
+        directory = self._directory("memory", path)
+        used = _number(directory / ("memory.current" if self.unified else "memory.usage_in_bytes"))
+        counts = _counts(directory / "memory.stat")
+        return max(used - counts.get("inactive_file" if self.unified else "total_inactive_file", 0), 0)
 
     def accounts(self, path: str) -> Accounts:
-        """A container's counters; 0 if the kernel does not provide one."""
+        """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
+        path = self._container(path)
         if self.unified:
             folder = self.root / path.lstrip("/")
             cpu, memory = _counts(folder / "cpu.stat"), _counts(folder / "memory.stat")
@@ -154,11 +222,11 @@ class Cgroups:
 
     def processes(self, path: str) -> int:
         """The number of processes in the group and its children."""
-        return _number(self.root / ("" if self.unified else "pids") / path.lstrip("/") / "pids.current")
+        return _number(self._directory("pids", path) / "pids.current")
 
     def interfaces(self, path: str) -> list[Interface]:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
-        folder = self.root / ("" if self.unified else "memory") / path.lstrip("/")
+        folder = self._directory("memory", self._container(path))
         try:
             pid = (folder / "cgroup.procs").read_text().split()[0]
             return interfaces(Path(f"/proc/{pid}/net/dev").read_text())
@@ -196,10 +264,12 @@ def _number(path: Path) -> int:
         return 0
 
 
-def _write(path: Path, value: str) -> None:
+def _write(path: Path, value: str, required: bool = False) -> None:
     try:
         path.write_text(value)
     except OSError as error:
+        if required:
+            raise OSError(f"could not set {path} to {value}: {error.strerror}") from None
         log.debug("could not write a cgroup setting: path=%s value=%s error=%s", path, value, error)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -9,6 +10,8 @@ from pathlib import Path
 
 from knarr.kits.paths import short_id
 
+SHUTDOWN_SIGNAL = signal.SIGUSR1
+"""Tells the agent that the host shuts down: it stops its pods and exits."""
 LEVEL = "v1.34.2"
 """The Kubernetes level this agent serves; reported as nodeInfo.kubeletVersion."""
 
@@ -30,7 +33,10 @@ class AgentConfig:
     eviction_hard: below what the node evicts pods, by a kubelet's signals (quantities, percentages); None: its
     defaults. host_paths: whether this agent has the folders that there is one of on a machine (hostpaths.py).
     system_reserved: quantities by resource name that pods cannot request. pod_max_pids: None for no limit.
+    system_reserved_memory: bytes that are not allocatable either, unless eviction_hard has memory.available.
     pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
+    proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
+    dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
     """
 
     kubeconfig: Path
@@ -64,6 +70,9 @@ class AgentConfig:
     system_reserved: Mapping[str, str] = field(default_factory=dict)
     pod_max_pids: int | None = None
     pod_routing: str = "auto"
+    proxy_kubeconfig: Path | None = None
+    dns_address: str = ""
+    api_address: str = ""
 
     @property
     def real(self) -> bool:

@@ -6,6 +6,8 @@ import asyncio
 import logging
 import shutil
 
+from knarr.kits import tree
+
 from . import hostpaths, leftovers, mounts, registries
 from .cgroups import Cgroups
 from .config import AgentConfig, instance_id
@@ -28,8 +30,7 @@ async def drain_and_remove(config: AgentConfig) -> None:
     if config.real:
         await (_docker(config) if config.runtime == "docker" else _sandboxes(config))
         await asyncio.to_thread(leftovers.remove, config)
-        cgroups = Cgroups.detect()
-        await asyncio.to_thread(cgroups.remove, f"/knarr-{instance_id(config)}", True)
+        await asyncio.to_thread(Cgroups.detect().remove_node, instance_id(config))
     await asyncio.to_thread(remove_folders, config)
 
 
@@ -102,7 +103,7 @@ def remove_folders(config: AgentConfig) -> None:
     for folder in (config.pods_dir, own.dir):
         if folder.exists():
             mounts.unmount_below(folder)
-    for folder in (config.pods_dir, config.data_dir / "agent" / "cni"):
-        shutil.rmtree(folder, ignore_errors=True)
+    tree.remove(config.pods_dir)
+    shutil.rmtree(config.cni_dir, ignore_errors=True)
     if own.run_dir != own.dir:
         shutil.rmtree(own.run_dir, ignore_errors=True)

@@ -90,13 +90,13 @@ def text(families: Iterable[Family]) -> str:
         lines.append(f"# HELP {family.name} {family.help}")
         lines.append(f"# TYPE {family.name} {family.type}")
         for sample in family.samples:
-            labels = ",".join(f'{name}="{_escaped(value)}"' for name, value in sample.labels.items())
+            labels = ",".join(f'{name}="{escape_label(value)}"' for name, value in sample.labels.items())
             moment = f" {sample.at // 1_000_000}" if sample.at else ""
             lines.append(f"{family.name}{'{' + labels + '}' if labels else ''} {sample.value!r}{moment}")
     return "\n".join(lines) + "\n"
 
 
-def _escaped(value: str) -> str:
+def escape_label(value: str) -> str:
     return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from knarr.kits.tasks import describe_error
+
 from .actions import PLAIN, http_get, resolve_port
 from .runtime import Runtime, RuntimeCallError
 
@@ -17,7 +19,18 @@ class HookError(Exception):
 async def run_hook(
     runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
 ) -> None:
-    """Raises HookError."""
+    """Raises HookError, whatever went wrong: a broken hook must not keep its container from being stopped."""
+    try:
+        await _run(runtime, handler, container, container_id, ip)
+    except HookError:
+        raise
+    except Exception as error:
+        raise HookError(describe_error(error)) from error
+
+
+async def _run(
+    runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
+) -> None:
     if action := handler.get("exec"):
         command = list(action.get("command") or ())
         try:

@@ -18,6 +18,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.paths import write_atomic
+
 from . import mounts
 from .config import AgentConfig
 from .paths import cni_bin_dir
@@ -27,9 +29,13 @@ log = logging.getLogger(__name__)
 
 PODS, LINKS = Path("/var/log/pods"), Path("/var/log/containers")
 KUBELET = Path("/var/lib/kubelet")
+PLACES = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
 SOCKETS = ("device-plugins", "plugins", "plugins_registry")
 RECORD = Path("/run/knarr-host-paths")
 """The data directory that they belong to. Like the mounts, it is gone after a reboot."""
+FOREIGN = Path("/run/knarr-host-paths.foreign")
+"""The places that were in use by others, one on each line. They may be mounts too, and must not be removed."""
+NAME_BYTES_MAX = 255
 
 
 def wanted(config: AgentConfig) -> dict[Path, Path]:
@@ -46,18 +52,27 @@ def is_free(place: Path) -> bool:
     return not place.exists() or (place.is_dir() and all(p.is_dir() or not p.exists() for p in place.rglob("*")))
 
 
+def owned(config: AgentConfig) -> bool:
+    """Whether this data directory provides the host paths."""
+    return RECORD.exists() and RECORD.read_text() == str(config.data_dir)
+
+
 def make(config: AgentConfig) -> None:
     """Create the folders that are free. Repeating it is harmless."""
-    if RECORD.exists() and RECORD.read_text() == str(config.data_dir):
+    if owned(config):
         return
-    if not is_free(KUBELET) or not is_free(LINKS) or RECORD.exists():
+    # Our own DaemonSets may have left their sockets there before a reboot.
+    kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
+    if not all(map(is_free, (*kubelet, LINKS))) or RECORD.exists():
         log.warning("host paths left alone: another kubelet has %s, %s or %s", KUBELET, LINKS, RECORD)
         return
-    RECORD.write_text(str(config.data_dir))
+    foreign = [place for place in PLACES if not is_free(place) or mounts.mount_points(place)]
+    FOREIGN.write_text("".join(f"{place}\n" for place in foreign))
+    write_atomic(RECORD, bytes(config.data_dir))
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
         folder.mkdir(parents=True, exist_ok=True)
     for place, folder in wanted(config).items():
-        if not is_free(place):
+        if place in foreign:
             log.warning("host path left alone, it is somebody else's: path=%s", place)
             continue
         place.mkdir(parents=True, exist_ok=True)
@@ -67,21 +82,23 @@ def make(config: AgentConfig) -> None:
 
 def remove(config: AgentConfig) -> None:
     """Remove what `make` created for this data directory."""
-    if not RECORD.exists() or RECORD.read_text() != str(config.data_dir):
+    if not owned(config):
         return
+    foreign = FOREIGN.read_text().splitlines() if FOREIGN.exists() else []
     # All possible mounts, whatever the configuration was.
-    for place in (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin")):
+    for place in (place for place in PLACES if str(place) not in foreign):
         if str(place) in mounts.mount_points(place):
             mounts.unmount_below(place)
         with contextlib.suppress(OSError):  # not there, or not empty: then it is in use by others
             place.rmdir()
     for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
-        if link.is_symlink():
+        if link.is_symlink() and not link.exists():  # ours are dead without the mount
             link.unlink()
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
         with contextlib.suppress(OSError):
             folder.rmdir()
     RECORD.unlink()
+    FOREIGN.unlink(missing_ok=True)
 
 
 def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
@@ -89,15 +106,18 @@ def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
     metadata = pod["metadata"]
     name, namespace = metadata["name"], metadata["namespace"]
     folder = PODS / f"{namespace}_{name}_{metadata['uid']}" / container.name
-    return f"{name}_{namespace}_{container.name}-{container.id}.log", str(folder / f"{container.attempt}.log")
+    stem = f"{name}_{namespace}_{container.name}-{container.id}"[: NAME_BYTES_MAX - len(".log")]
+    return f"{stem}.log", str(folder / f"{container.attempt}.log")
 
 
 def keep_links(links: Mapping[str, str]) -> None:
-    """Create missing links, and remove those of containers that no longer exist."""
+    """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
     if not LINKS.is_dir():
         return
     there = {path.name for path in LINKS.iterdir()}
-    for name in there - links.keys():
-        (LINKS / name).unlink(missing_ok=True)
+    directories = {Path(target).parent for target in links.values()}
+    for path in (LINKS / name for name in there - links.keys()):
+        if path.is_symlink() and (not path.exists() or path.readlink().parent in directories):
+            path.unlink(missing_ok=True)
     for name in links.keys() - there:
         (LINKS / name).symlink_to(links[name])

@@ -14,15 +14,17 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 
+from knarr.kits.tasks import report_healthy
+from knarr.kits.tree import disk_usage
+
 from . import image_collection, pressure
-from .cgroups import Cgroups
+from .cgroups import Cgroups, root_path
 from .events import NodeRecorder
 from .image_collection import Record
-from .node import Machine, measure
+from .machine import Machine, measure
 from .podspec import NodeFacts, cgroup, log_dir, pod_dir
 from .pressure import Seen, Usage
-from .runtime import ContainerStats, Runtime, RuntimeCallError
-from .volumes import disk_usage
+from .runtime import ContainerStats, Runtime
 from .worker import PodWorker
 
 log = logging.getLogger(__name__)
@@ -40,7 +42,7 @@ def filesystem(folder: str | Path) -> tuple[Seen, Seen]:
 
 class Housekeeper:
     """thresholds: by signal, as a kubelet's evictionHard. changed(): the node's conditions are others now. kept():
-    names of images that are never removed."""
+    names of images that are never removed. reserved_memory: bytes that pods cannot use."""
 
     def __init__(
         self,
@@ -53,7 +55,9 @@ class Housekeeper:
         thresholds: Mapping[str, str],
         kept: Callable[[], Collection[str]],
         changed: Callable[[], None],
+        reserved_memory: int = 0,
     ) -> None:
+        self._reserved_memory = reserved_memory
         self._runtime, self._workers, self._facts, self._recorder = runtime, workers, facts, recorder
         self._cgroups, self._data_dir, self._thresholds = cgroups, data_dir, thresholds
         self._kept, self._changed = kept, changed
@@ -63,10 +67,8 @@ class Housekeeper:
 
     async def run(self) -> None:
         while True:
-            try:
-                await self.look()
-            except (OSError, RuntimeCallError) as error:
-                log.warning("node not looked after: error=%s", error)
+            await self.look()
+            report_healthy()
             await asyncio.sleep(LOOK_SECONDS)
 
     async def look(self) -> None:
@@ -93,7 +95,7 @@ class Housekeeper:
     async def _measure(self) -> dict[str, Seen]:
         machine: Machine = measure(self._data_dir)
         seen = {
-            pressure.MEMORY: Seen(machine.memory_available, machine.memory),
+            pressure.MEMORY: Seen(self._memory_available(machine), machine.memory),
             pressure.PIDS: Seen(machine.pids_max - machine.pids, machine.pids_max),
         }
         images = await self._runtime.image_filesystem()
@@ -102,6 +104,14 @@ class Housekeeper:
             seen[f"{name}.available"], seen[f"{name}.inodesFree"] = filesystem(place)
         # Some filesystems have as many inodes as are asked for.
         return {name: one for name, one in seen.items() if one.capacity}
+
+    def _memory_available(self, machine: Machine) -> int:
+        """With a reservation, the pods can reach the limit of their cgroup while the machine still has memory."""
+        if not self._reserved_memory or self._cgroups is None:
+            return machine.memory_available
+        facts = self._facts()
+        used = self._cgroups.working_set(root_path(facts.instance, facts.cgroup_driver))
+        return min(machine.memory_available, max(machine.memory - self._reserved_memory - used, 0))
 
     async def _reclaim(
         self, signal: str, seen: Mapping[str, Seen], running: Sequence[PodWorker], stats: Mapping[str, ContainerStats]

@@ -24,6 +24,7 @@ from .config import AgentConfig
 
 log = logging.getLogger(__name__)
 
+COMMAND_SECONDS = 120.0
 BUILT_IN = ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING")
 HOSTPORT = "CNI-HOSTPORT-"
 DNAT = "CNI-HOSTPORT-DNAT"
@@ -129,8 +130,12 @@ def target(rule: list[str]) -> str:
 
 
 def run(*command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    """The result of a command; code 127 if it is not installed."""
+    """The result of a command; code 127 if it is not installed, 124 if it takes too long."""
     try:
-        return subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+        return subprocess.run(
+            command, input=stdin, capture_output=True, text=True, check=False, timeout=COMMAND_SECONDS
+        )
+    except subprocess.TimeoutExpired as error:
+        return subprocess.CompletedProcess(command, 124, "", str(error))
     except FileNotFoundError as error:
         return subprocess.CompletedProcess(command, 127, "", str(error))

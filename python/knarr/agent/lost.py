@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import logging
 import os
-import shutil
 import signal
 import time
 
+from knarr.kits import tree
 from knarr.kits.process import running
 from knarr.network.links import ip, ip_json, links
 
@@ -42,7 +42,7 @@ def end(config: AgentConfig, node: str) -> None:
         remove_lost(node)
     except RuntimeCallError as error:
         log.warning("could not remove containers from Docker: error=%s", error)
-    Cgroups.detect().remove(f"/knarr-{node}", kill=True)
+    Cgroups.detect().remove_node(node)
     for name in pods_namespaces(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
     end_at = time.monotonic() + UNPLUG_SECONDS_MAX
@@ -50,7 +50,10 @@ def end(config: AgentConfig, node: str) -> None:
         time.sleep(0.05)
     leftovers.remove(config)
     remove_folders(config)
-    shutil.rmtree(config.data_dir / "agent", ignore_errors=True)
+    try:
+        tree.remove(config.data_dir / "agent")
+    except OSError as error:
+        log.warning("could not remove the agent's directory: error=%s", error)
 
 
 def pods_namespaces(bridge: str) -> set[str]:

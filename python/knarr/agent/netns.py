@@ -14,8 +14,11 @@ import re
 import subprocess
 from pathlib import Path
 
+from knarr.kits.netns import mount_table
+
 from .mounts import MS_BIND, MS_REC, MS_SHARED, mount
 
+FREE_SECONDS = 60.0
 FOLDER = Path("/run/netns")
 _STUCK = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
 
@@ -34,8 +37,7 @@ def share(folder: Path = FOLDER) -> None:
     folder.mkdir(mode=0o755, parents=True, exist_ok=True)
     inside = mount_id(folder)
     if inside != mount_id(folder.parent) or any(
-        row[1] == inside and row[4].startswith(f"{folder}/")
-        for row in map(str.split, Path("/proc/self/mountinfo").read_text().splitlines())
+        row[1] == inside and row[4].startswith(f"{folder}/") for row in mount_table()
     ):
         return
     mount(str(folder), str(folder), "none", MS_BIND | MS_REC)
@@ -61,6 +63,9 @@ def stuck(message: str) -> str:
 def free(path: str) -> None:
     """Remove the file of a namespace that is hidden. Blocks. Raises OSError."""
     command = ["unshare", "--mount", "sh", "-c", _FREE, "sh", path]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=FREE_SECONDS)
+    except subprocess.TimeoutExpired:
+        raise OSError(errno.ETIMEDOUT, f"not unmounted within {FREE_SECONDS:g} s", path) from None
     if done.returncode != 0:
         raise OSError(errno.EBUSY, done.stderr.strip(), path)

@@ -9,21 +9,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
 import platform
 import socket
 import time
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from knarr.client import AlreadyExists, ApiError, Conflict, Invalid, NotFound, Resource
 from knarr.client.protocol import Client
+from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
 
 from . import cni
 from .config import LEVEL, AgentConfig
 from .listening import ANNOTATION
+from .machine import Machine as Machine
+from .machine import allocatable, capacity, measure
 from .observed import timestamp
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .reporter import revision
@@ -41,55 +42,14 @@ STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
 """An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""
 NOT_READY_POLL_SECONDS = 0.2
+RUNTIME_SECONDS = 30.0
+"""A runtime that takes longer to report its status is down."""
 IMAGES_MAX = 50
+TASKS_FAILING = "TasksFailing"
+STATUS_TASK = "node-status"
+FAILURES_SHOWN_MAX, REASON_LENGTH_MAX = 10, 500
 NOT_READY_TAINT = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-
-
-@dataclass(frozen=True)
-class Machine:
-    """Measurements of the machine: bytes and counts."""
-
-    cpus: int
-    memory: int
-    memory_available: int
-    disk: int
-    disk_available: int
-    pids: int
-    pids_max: int
-
-
-def measure(folder: Path) -> Machine:
-    """folder: on the disk that holds the pods."""
-    meminfo = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
-    disk = os.statvfs(folder)
-    return Machine(
-        cpus=os.cpu_count() or 1,
-        memory=int(meminfo["MemTotal"].split()[0]) << 10,
-        memory_available=int(meminfo["MemAvailable"].split()[0]) << 10,
-        disk=disk.f_blocks * disk.f_frsize,
-        disk_available=disk.f_bavail * disk.f_frsize,
-        pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
-        pids_max=int(Path("/proc/sys/kernel/pid_max").read_text()),
-    )
-
-
-def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
-    return {
-        "cpu": str(machine.cpus),
-        "memory": f"{machine.memory >> 10}Ki",
-        "ephemeral-storage": f"{machine.disk >> 10}Ki",
-        "hugepages-1Gi": "0",
-        "hugepages-2Mi": "0",
-        "pods": str(max_pods),
-    }
-
-
-def allocatable(machine: Machine, max_pods: int, reserved_memory: int) -> dict[str, str]:
-    return capacity(machine, max_pods) | {
-        "memory": f"{max(machine.memory - reserved_memory, 0) >> 10}Ki",
-        "ephemeral-storage": str(machine.disk * 9 // 10),
-    }
 
 
 def _read(path: str) -> str:
@@ -155,6 +115,24 @@ def conditions(pressures: Collection[str], not_ready: str) -> list[dict[str, str
     ]
 
 
+def describe_failures(failures: Mapping[str, TaskFailure]) -> str:
+    """Names and reasons for a condition's message, critical tasks first."""
+    names = sorted(failures, key=lambda name: (not failures[name].critical, name))
+    shown = [f"{name}: {failures[name].reason[:REASON_LENGTH_MAX]}" for name in names[:FAILURES_SHOWN_MAX]]
+    if len(names) > len(shown):
+        shown.append(f"and {len(names) - len(shown)} more")
+    return "; ".join(shown)
+
+
+def tasks_condition(failures: Mapping[str, TaskFailure]) -> dict[str, str]:
+    return {
+        "type": TASKS_FAILING,
+        "status": str(bool(failures)),
+        "reason": "TaskFailed" if failures else "TasksRunning",
+        "message": describe_failures(failures) or "all background tasks are running",
+    }
+
+
 def timed(fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool) -> list[dict[str, Any]]:
     """Conditions with their times: a new transition time only if the status changed, and a new heartbeat only if it is
     due."""
@@ -191,6 +169,8 @@ class NodeStatus:
         self.pressures: Callable[[], Collection[str]] = tuple
         self.listening: Callable[[], str] = str
         self._look = asyncio.Event()
+        self.health = TaskHealth(self.look)
+        self.shutting_down = False
         self._loaded: Mapping[str, str] = {}
         # The ranges that running pods have addresses from. A new Node requests them.
         self._had = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
@@ -203,8 +183,7 @@ class NodeStatus:
         self.machine = measure(config.data_dir)
 
     def allocatable(self) -> Mapping[str, str]:
-        config = self._config
-        return allocatable(self.machine, config.max_pods, config.system_reserved_memory)
+        return allocatable(self.machine, self._config)
 
     def seen(self, node: dict[str, Any]) -> None:
         """The object in the API, as of now or a moment ago."""
@@ -240,16 +219,17 @@ class NodeStatus:
             not_ready = "container runtime is down: it is starting"
         else:
             try:
-                info = await self.runtime.info()
-                images = sorted(await self.runtime.images(), key=self._rank)[:IMAGES_MAX]
+                async with asyncio.timeout(RUNTIME_SECONDS):
+                    info = await self.runtime.info()
+                    images = sorted(await self.runtime.images(), key=self._rank)[:IMAGES_MAX]
                 if not info.ready:
                     not_ready = f"container runtime is not ready: {info.message}"
                 elif not info.network_ready and not not_ready:
                     not_ready = f"container runtime network not ready: {info.message}"
             except RuntimeCallError as error:
                 not_ready = f"container runtime is down: {error}"
-        now = timestamp(time.time_ns()) or ""
-        old = (self.node.get("status") or {}).get("conditions") or []
+            except TimeoutError:
+                not_ready = f"container runtime is down: no response within {RUNTIME_SECONDS:g} s"
         known = (self.node.get("status") or {}).get("nodeInfo")
         described = known if info.name == "unknown" and known else node_info(info)
         status: dict[str, Any] = {
@@ -260,7 +240,7 @@ class NodeStatus:
                 {"type": "Hostname", "address": config.node_name},
             ],
             "nodeInfo": described,
-            "conditions": timed(conditions(self.pressures(), not_ready), old, now, heartbeat),
+            "conditions": self._conditions(not_ready, heartbeat),
             "images": [
                 {"names": self._names(image), "sizeBytes": image.size}
                 for image in images
@@ -270,6 +250,28 @@ class NodeStatus:
         if config.port:
             status["daemonEndpoints"] = {"kubeletEndpoint": {"Port": config.port}}
         return status
+
+    def _agent_problem(self) -> str:
+        """Why the agent itself cannot run pods, or ""."""
+        if self.shutting_down:
+            return "node is shutting down"
+        return describe_failures({name: each for name, each in self.health.failures.items() if each.critical})
+
+    def _conditions(self, runtime_problem: str, heartbeat: bool) -> list[dict[str, Any]]:
+        old = (self.node.get("status") or {}).get("conditions") or []
+        fresh = conditions(self.pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
+        # A node on which nothing ever failed has exactly a kubelet's conditions.
+        if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
+            fresh.insert(-1, tasks_condition(self.health.failures))
+        return timed(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
+
+    async def report_problem(self) -> None:
+        """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
+        name, body = self._config.node_name, {"status": {"conditions": self._conditions("", heartbeat=False)}}
+        try:
+            self.node = await self._client.patch(NODES, name, body, type="strategic", subresource="status")
+        except ApiError as error:
+            log.warning("could not update the node status: error=%s", error)
 
     def _rank(self, image: Image) -> tuple[bool, int]:
         """The largest first, but before those the ones that somebody waits for."""
@@ -406,16 +408,20 @@ class NodeStatus:
 
     async def run_status(self) -> None:
         """Check the machine regularly, and more often while the node is not ready."""
+        if STATUS_TASK in self.health.failures:
+            await self.report_problem()
+            self.look()
         while True:
             # Each write of a Node without a range requests one.
             lacks = self.lacks_range()
-            soon = not self.ready.is_set() and not lacks and not self._deleted
+            soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS):
                     await self._look.wait()
             self._look.clear()
             try:
                 await self._report(heartbeat=lacks)
+                report_healthy()
             except NotFound:
                 self.gone()
             except ApiError as error:

@@ -34,6 +34,7 @@ CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
 VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
 SERVICES = Resource("", "v1", "services", "Service")
 SERVICE_ACCOUNTS = Resource("", "v1", "serviceaccounts", "ServiceAccount")
+SYNC_SECONDS = 30.0
 WATCHES_PER_CLIENT = 32
 """A client's pool has room for 64 requests (with HTTP/1.1 each needs a connection); half of it is reserved for
 lists."""
@@ -80,9 +81,13 @@ class Objects:
             self._release(key, uid)
 
     async def synced(self, uid: str) -> None:
-        """Wait until every object that the pod uses has been read once."""
-        for watched in [each for each in self._watched.values() if uid in each.users]:
-            await watched.informer.synced.wait()
+        """Wait until every object that the pod uses has been read once. Raises TimeoutError."""
+        for (kind, _, name), watched in [item for item in self._watched.items() if uid in item[1].users]:
+            try:
+                async with asyncio.timeout(SYNC_SECONDS):
+                    await watched.informer.synced.wait()
+            except TimeoutError:
+                raise TimeoutError(f'could not read {kind} "{name}" from the API within {SYNC_SECONDS:g} s') from None
 
     def get(self, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
         key = _key(kind, namespace, name)
@@ -103,7 +108,8 @@ class Objects:
         client = self._client()
         sink = ObjectSink(handler)
         informer = Informer(client, KINDS[kind], sink, namespace=namespace, field_selector=f"metadata.name={name}")
-        return _Watched(client, sink, informer, self._tasks.spawn(informer.run(), f"{kind}/{namespace}/{name}"))
+        task = self._tasks.supervise(f"{kind}/{namespace}/{name}", informer.run, critical=False)
+        return _Watched(client, sink, informer, task)
 
     def _client(self) -> Client:
         """A client with room for another watch."""
@@ -196,10 +202,18 @@ class Tokens:
         return token
 
 
-async def volume_of(client: Client, namespace: str, name: str) -> Mapping[str, Any]:
+async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     """The PersistentVolume that a claim is bound to. Raises VolumeError if there is none (yet)."""
+    metadata = pod["metadata"]
+    namespace = metadata["namespace"]
+    ephemeral = {f"{metadata['name']}-{v['name']}" for v in pod["spec"]["volumes"] if "ephemeral" in v}
     try:
         claim = await client.get(CLAIMS, name, namespace)
+        owners = claim["metadata"].get("ownerReferences") or ()
+        if name in ephemeral and not any(o.get("controller") and o["uid"] == metadata["uid"] for o in owners):
+            raise VolumeError(
+                f"PVC {namespace}/{name} was not created for pod {namespace}/{metadata['name']} (pod is not owner)"
+            )
         if (claim.get("status") or {}).get("phase") != "Bound" or claim["metadata"].get("deletionTimestamp"):
             raise VolumeError(f"PVC {namespace}/{name}: it is not bound, or it is being deleted")
         volume = await client.get(VOLUMES, claim["spec"]["volumeName"])

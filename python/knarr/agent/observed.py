@@ -63,7 +63,8 @@ class Observed:
     records and logs are left of the pod. gone: the object is no longer in the API. restarting: names of containers that
     were killed in order to restart them, whatever the restart policy says about their exit code. hooks: ids of
     containers whose postStart hook is running. resources: what containers run with, by id. resize: conditions of a
-    resize that is not finished.
+    resize that is not finished. dead: ids of sandboxes that are not ready but may still hold an address and host
+    ports, because this agent has not stopped them. shutdown_grace: the longest grace period, if the host shuts down.
     """
 
     sandboxes: tuple[Sandbox, ...] = ()
@@ -81,6 +82,8 @@ class Observed:
     hooks: frozenset[str] = frozenset()
     resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     resize: tuple[Mapping[str, str], ...] = ()
+    dead: frozenset[str] = frozenset()
+    shutdown_grace: int | None = None
 
     def newest(self, name: str) -> Container | None:
         found = self.containers.get(name)

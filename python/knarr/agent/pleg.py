@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from knarr.kits.tasks import Backoff
+from knarr.kits.tasks import Backoff, report_failure, report_healthy
 
 from .podspec import AGENT, POD_UID
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 
 LIST_SECONDS = 30.0
 LIST_SECONDS_WITHOUT_EVENTS = 1.0
+LIST_FAILURES_MAX = 10
+"""Lists that may fail in a row before the node reports it. A few fail whenever the runtime restarts."""
 UNKNOWN_MAX = 1024
 """How many ends of unknown containers are remembered."""
 SETTLE_SECONDS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
@@ -84,14 +86,13 @@ class Pleg:
                 async for container_id in self._runtime.events():
                     backoff.reset()
                     await self._ended(container_id)
-                self._events = False
                 return
             except RuntimeCallError as error:
-                self._events = False
                 # Until the next complete list, `run_lists` lists every second, because events may have been missed.
                 log.info("the runtime's events were interrupted: error=%s", error)
-                self._missed = True
-                await asyncio.sleep(backoff.next())
+            finally:
+                self._events, self._missed = False, True
+            await asyncio.sleep(backoff.next())
 
     async def _ended(self, container_id: str) -> None:
         for worker in list(self._workers().values()):
@@ -144,6 +145,7 @@ class Pleg:
                 return
 
     async def run_lists(self) -> None:
+        failures = 0
         while True:
             await self._pause()
             try:
@@ -151,6 +153,13 @@ class Pleg:
                 await self.relist()
             except RuntimeCallError as error:
                 log.info("could not list the containers: error=%s", error)
+                self._missed = True
+                failures += not error.not_found  # a container was removed during the list
+                if failures >= LIST_FAILURES_MAX:
+                    report_failure(f"could not list the containers: {error}")
+            else:
+                failures = 0
+                report_healthy()
 
     async def relist(self) -> None:
         """Compare the runtime's state with that of the workers, and check the differences. Raises RuntimeCallError."""

@@ -12,6 +12,7 @@ from typing import Any
 
 from knarr.kits.tasks import Backoff, Latch, TaskSet
 
+from . import interrupted
 from . import step as steps
 from .containers import ContainerStarter, StartFailed, read_termination
 from .hooks import HookError, run_hook
@@ -25,7 +26,7 @@ from .resizer import Resizer
 from .resources import pod_limits
 from .runtime import Container, ContainerState, RuntimeCallError, Sandbox
 from .shared import Shared
-from .volumes import Context, PodVolumes, Token, teardown
+from .volumes import Context, PodVolumes, Token
 
 log = logging.getLogger(__name__)
 
@@ -61,6 +62,7 @@ class PodActions:
         self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
     ) -> None:
         self.uid: str = pod["metadata"]["uid"]
+        self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
         self._resizer = Resizer(shared, self.uid, pod, self._restart, lambda *words: self._tell("Normal", *words))
         self.pod = pod = self._resizer.view(pod)
         self.finished = False
@@ -75,6 +77,9 @@ class PodActions:
         self._rejection: Rejection | None = None
         self._sandbox_retry = Backoff(0.5, 10.0)
         self._sandbox_retry_at = 0.0
+        self._stopped_sandboxes: set[str] = set()
+        self._interrupted = interrupted.read(pod_dir(shared.facts(), pod)) if containers else set()
+        self._action_error: BaseException | None = None
         self._cleaned = False
         self._gone = False
         self._wanted = referenced(pod)
@@ -92,7 +97,7 @@ class PodActions:
             return await shared.tokens.get(self.pod, audience, seconds)
 
         async def volume(claim: str) -> Mapping[str, Any]:
-            return await volume_of(shared.client, self.pod["metadata"]["namespace"], claim)
+            return await volume_of(shared.client, self.pod, claim)
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         return Context(self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, files=mounts)
@@ -140,9 +145,22 @@ class PodActions:
         def done(ended: asyncio.Task[Any]) -> None:
             if self._doing.get(key) is ended:
                 del self._doing[key]
+            if not ended.cancelled() and (error := ended.exception()) is not None:
+                self._action_failed(key, error)
             self._latch.set()
 
         task.add_done_callback(done)
+
+    def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
+        """The worker's loop raises the error, so it decides again after a back-off instead of at once."""
+        self._action_error = error
+        if key[0] == "kill":
+            self._runs[key[1]].grace = None
+
+    def _cancel(self, *kinds: str) -> None:
+        for (kind, _), task in self._doing.items():
+            if kind in kinds:
+                task.cancel()
 
     def begin(self, action: steps.Action) -> None:
         match action:
@@ -184,7 +202,9 @@ class PodActions:
         spec = self._starter.box(self.pod, facts, attempt)
         try:
             if shared.cgroups is not None:
-                await asyncio.to_thread(shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod))
+                await asyncio.to_thread(
+                    shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod), facts.pod_max_pids
+                )
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
             sandbox_id = await shared.runtime.run_sandbox(spec)
@@ -222,14 +242,15 @@ class PodActions:
                 self.sandboxes[sandbox.id] = sandbox
 
     async def _stop_sandbox(self, sandbox_id: str) -> None:
-        for key in [k for k in self._doing if k[0] in ("start", "sandbox")]:
-            self._doing[key].cancel()
+        if not any(s.ready and s.id != sandbox_id for s in self.sandboxes.values()):
+            self._cancel("start", "sandbox")
         try:
             await self._shared.runtime.stop_sandbox(sandbox_id)
         except RuntimeCallError as error:
             self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(2.0)
             return
+        self._stopped_sandboxes.add(sandbox_id)
         if sandbox_id in self.sandboxes:
             self.sandboxes[sandbox_id] = replace(self.sandboxes[sandbox_id], ready=False)
         for container in [c for c in self.containers.values() if c.sandbox_id == sandbox_id]:
@@ -251,6 +272,7 @@ class PodActions:
             await asyncio.sleep(2.0)
             return
         self.sandboxes.pop(sandbox_id, None)
+        self._stopped_sandboxes.discard(sandbox_id)
 
     async def _remove_container(self, container_id: str) -> None:
         try:
@@ -279,6 +301,8 @@ class PodActions:
         seen = spec.get("targetContainerName")
         targets = [c for c in self.containers.values() if c.name == seen and c.state is ContainerState.RUNNING]
         try:
+            if shared.secure_pod is not None:
+                await shared.secure_pod(self.uid)
             container = await self._starter.start(
                 self.pod,
                 spec,
@@ -398,11 +422,10 @@ class PodActions:
 
     async def _cleanup(self) -> None:
         shared, facts = self._shared, self._shared.facts()
-        for key in [k for k in self._doing if k[0] in ("start", "sandbox", "volumes", "usage")]:
-            self._doing[key].cancel()
+        self._cancel("start", "sandbox", "volumes", "usage")
         try:
             if facts.real:
-                await asyncio.to_thread(teardown, pod_dir(facts, self.pod), shared.mounts)
+                await self._volumes.teardown()
         except OSError as error:
             log.warning("could not remove volumes: pod=%s error=%s", self.pod["metadata"]["name"], error)
             await asyncio.sleep(2.0)

@@ -8,7 +8,9 @@ pkg/kubelet/network/dns/dns.go, kubelet_pods.go.
 from __future__ import annotations
 
 import hashlib
+import ipaddress
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -19,7 +21,7 @@ from . import env as environment
 from .cgroups import parent_path
 from .env import ConfigError, Sources, expand
 from .resources import container_limits, is_sidecar, pod_limits, qos_class
-from .runtime import ContainerSpec, Image, Mount, PortMapping, SandboxSpec
+from .runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from .security import container_security, namespaces, sandbox_security
 
 POD_NAME = "io.kubernetes.pod.name"
@@ -42,7 +44,7 @@ LOCAL_HOSTS = (
     "fe00::2\tip6-allrouters",
 )
 HOSTNAME_BYTES_MAX = 63
-DNS_SERVERS_MAX = 3
+DNS_SERVERS_MAX, DNS_SEARCHES_MAX = 3, 32
 
 
 @dataclass(frozen=True)
@@ -61,6 +63,10 @@ class NodeFacts:
     real: bool = True
     """Whether there are real containers. Otherwise pods have no cgroups, and nobody reads their files."""
     sources: Sources = field(default_factory=Sources)
+    cgroup_driver: CgroupDriver = "cgroupfs"
+    unified: Mapping[str, str] = field(default_factory=dict)
+    """The cgroup v2 settings of every container."""
+    pod_max_pids: int | None = None
 
 
 def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
@@ -97,12 +103,12 @@ def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
     """(hostname, fully qualified domain or "")."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
-        return spec["hostnameOverride"], ""
+        return _word(spec["hostnameOverride"]), ""
     name = spec.get("hostname") or metadata["name"][:HOSTNAME_BYTES_MAX].rstrip("-.")
     domain = ""
     if spec.get("subdomain"):
         domain = f"{spec['subdomain']}.{metadata['namespace']}.svc.{cluster_domain}"
-    return name, domain
+    return _word(name), _word(domain)
 
 
 def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
@@ -117,10 +123,30 @@ def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
         if words[0] == "nameserver" and len(words) > 1:
             servers.append(words[1])
         elif words[0] in ("search", "domain"):
-            searches = words[1:]
+            searches = [word.removesuffix(".") for word in words[1:] if word != "."]
         elif words[0] == "options":
-            options = words[1:]
+            options = _merge_options(options, words[1:])
     return servers, searches, options
+
+
+def _merge_options(old: Iterable[str], new: Iterable[str]) -> list[str]:
+    """A new option replaces an old one of the same name."""
+    by_name = {option.partition(":")[0]: option for option in new}
+    return [*(option for option in old if option.partition(":")[0] not in by_name), *by_name.values()]
+
+
+def _reachable_from_pods(server: str) -> bool:
+    """Loopback and IPv6 link-local addresses mean something else in a pod's network namespace."""
+    try:
+        address = ipaddress.ip_address(server)
+    except ValueError:
+        return False
+    return not (address.is_loopback or address.is_unspecified or (address.version == 6 and address.is_link_local))
+
+
+def _word(text: str) -> str:
+    """A user's text as one word of a hosts file or resolv.conf. Neither format has an escape for separators."""
+    return re.sub(r"[^!-~]|[#;]", "_", text)
 
 
 def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
@@ -137,18 +163,20 @@ def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple
         searches = [f"{pod['metadata']['namespace']}.{base}", base, node.cluster_domain, *searches]
         # The node's options are meant for its own DNS servers.
         options = ["ndots:5"]
+    elif not spec.get("hostNetwork"):
+        # The cluster's DNS server runs on the host, so it can forward to a resolver that pods cannot reach.
+        servers = [server for server in servers if _reachable_from_pods(server)] or list(node.cluster_dns) or servers
     if config := spec.get("dnsConfig"):
         servers = [*servers, *(config.get("nameservers") or ())]
         searches = [*searches, *(config.get("searches") or ())]
         for option in config.get("options") or ():
             value = option.get("value")
-            options = [o for o in options if o.split(":", 1)[0] != option["name"]]
-            options.append(f"{option['name']}:{value}" if value not in (None, "") else option["name"])
-    return _unique(servers)[:DNS_SERVERS_MAX], _unique(searches), _unique(options)
+            options = _merge_options(options, [f"{option['name']}:{value}" if value else option["name"]])
+    return _unique_words(servers)[:DNS_SERVERS_MAX], _unique_words(searches)[:DNS_SEARCHES_MAX], _unique_words(options)
 
 
-def _unique(values: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(values))
+def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(map(_word, values)))
 
 
 def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
@@ -159,22 +187,11 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
     else:
         name, domain = hostname(pod, cluster_domain)
         names = f"{name}.{domain}\t{name}" if domain else name
-        lines = [
-            "# Kubernetes-managed hosts file.",
-            "127.0.0.1\tlocalhost",
-            "::1\tlocalhost ip6-localhost ip6-loopback",
-        ]
-        lines += [
-            "fe00::0\tip6-localnet",
-            "fe00::0\tip6-mcastprefix",
-            "fe00::1\tip6-allnodes",
-            "fe00::2\tip6-allrouters",
-        ]
-        lines += [f"{ip}\t{names}" for ip in ips]
+        lines = ["# Kubernetes-managed hosts file.", *LOCAL_HOSTS, *(f"{ip}\t{names}" for ip in ips)]
         text = "\n".join(lines) + "\n"
     if aliases := spec.get("hostAliases"):
         text += "\n# Entries added by HostAliases.\n"
-        text += "".join("\t".join([alias["ip"], *(alias.get("hostnames") or ())]) + "\n" for alias in aliases)
+        text += "".join("\t".join(map(_word, [a["ip"], *(a.get("hostnames") or ())])) + "\n" for a in aliases)
     return text
 
 
@@ -190,7 +207,7 @@ def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
 
 def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
     """The pod's cgroup. Its sandbox and all of its containers are inside."""
-    return parent_path(node.instance, qos_class(pod), pod["metadata"]["uid"]) if node.real else ""
+    return parent_path(node.instance, qos_class(pod), pod["metadata"]["uid"], node.cgroup_driver) if node.real else ""
 
 
 def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
@@ -267,7 +284,7 @@ def container_spec(
         stdin=bool(container.get("stdin")),
         stdin_once=bool(container.get("stdinOnce")),
         tty=bool(container.get("tty")),
-        limits=container_limits(pod, container, node.memory_capacity),
+        limits=container_limits(pod, container, node.memory_capacity, node.unified),
         security=container_security(pod, container, image),
         namespaces=namespaces(pod),
     )
@@ -285,10 +302,10 @@ def subpath(pod: Mapping[str, Any], container: Mapping[str, Any], mount: Mapping
     if expression := mount.get("subPathExpr"):
         variables = environment.environment(pod, container, sources)
         path = expand(expression, variables)
-        if "$(" in path.replace("$$", ""):
-            raise ConfigError(
-                f"failed to expand subPath for volumeMount {mount['name']!r} of container {container['name']!r}"
-            )
+        # An empty variable must not select the whole volume.
+        names = {found[1] for found in re.finditer(r"\$\$|\$\(([^)]*)\)", expression) if found[1] is not None}
+        if missing := sorted(name for name in names if not variables.get(name)):
+            raise ConfigError(f"missing value for {', '.join(missing)}")
     if path.startswith("/"):
         raise ConfigError(f"error SubPath `{path}` must not be an absolute path")
     if ".." in path.split("/"):

@@ -14,6 +14,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from knarr.kits.tasks import TaskSet
@@ -87,7 +88,8 @@ class ContainerProbes:
         for kind in KINDS:
             spec = container.get(f"{kind}Probe")
             if spec and not (kind == "startup" and self.state.started):
-                self._running[kind] = self._tasks.spawn(self._loop(kind, spec), f"{container['name']}/{kind}")
+                name = f"{kind}-probe/{container['name']}/{target.container_id[:12]}"
+                self._running[kind] = self._tasks.supervise(name, partial(self._loop, kind, spec), critical=False)
 
     def only_readiness(self) -> None:
         """The container is to end: whether it lives is no question any more."""

@@ -168,6 +168,8 @@ class Reporter:
 
     async def run(self) -> None:
         backoff = Backoff(0.1, 10.0)
+        if self._due:  # left by a run that failed
+            self._latch.set()
         while not self._moot:
             await self._latch.wait()
             while (pause := self._pause()) > 0:

@@ -89,7 +89,8 @@ class Resizer:
     async def finish(self, pod: Mapping[str, Any]) -> None:
         """All containers have their resources: set the final limits of the pod's cgroup."""
         if self.shared.cgroups is not None:
-            await asyncio.to_thread(self.shared.cgroups.create, cgroup(pod, self.shared.facts()), pod_limits(pod))
+            facts = self.shared.facts()
+            await asyncio.to_thread(self.shared.cgroups.create, cgroup(pod, facts), pod_limits(pod), facts.pod_max_pids)
         self.progress = None
         self.tell("ResizeCompleted", resize.completed(pod))
 
@@ -100,12 +101,12 @@ class Resizer:
         try:
             if shared.cgroups is not None:
                 room = resize.widest(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
-                await asyncio.to_thread(shared.cgroups.create, cgroup(pod, facts), room)
+                await asyncio.to_thread(shared.cgroups.create, cgroup(pod, facts), room, facts.pod_max_pids)
             for spec, container in behind:
                 if resize.restarts(spec, self.applied[container.id]):
                     self.restart(container, f"Container {spec['name']} resize requires restart")
                     continue
-                limits = container_limits(pod, spec, facts.memory_capacity)
+                limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
                 await shared.runtime.update_container(container.id, limits)
                 self.applied[container.id] = spec.get("resources") or {}
         except (RuntimeCallError, OSError) as error:

@@ -35,13 +35,20 @@ def shares(millicores: int) -> int:
     return max(SHARES_MIN, min(SHARES_MAX, millicores * 1024 // 1000))
 
 
+def cpu_weight(cpu_shares: int) -> int:
+    """Shares of cgroup v1 (2 to 262144) as a weight of v2 (1 to 10000)."""
+    return 1 + (max(cpu_shares, SHARES_MIN) - SHARES_MIN) * 9999 // (SHARES_MAX - SHARES_MIN)
+
+
 def quota(millicores: int) -> int:
     """CFS quota in us per QUOTA_PERIOD_US; 0 for no limit."""
     return max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US) if millicores else 0
 
 
-def container_limits(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int) -> Limits:
-    """The container's cgroup values. memory_capacity: that of the node, in bytes."""
+def container_limits(
+    pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int, unified: Mapping[str, str] | None = None
+) -> Limits:
+    """The container's cgroup values. memory_capacity: that of the node, in bytes. unified: files of cgroup v2."""
     resources = container.get("resources") or {}
     limits, requests = resources.get("limits") or {}, resources.get("requests") or {}
     cpu_limit = milli(amount(limits, "cpu"))
@@ -52,6 +59,7 @@ def container_limits(pod: Mapping[str, Any], container: Mapping[str, Any], memor
         cpu_period=QUOTA_PERIOD_US if cpu_limit else 0,
         memory=whole(amount(limits, "memory")),
         oom_score_adj=oom_score(pod, container, memory_capacity),
+        unified=unified or {},
     )
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from knarr.kits.tasks import TaskSet
+from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
 from .access import Access, Asker
 from .config import AgentConfig
@@ -113,7 +114,7 @@ class NodeApi:
         self._stop: Callable[[], None] | None = None
         self._tasks = TaskSet("node-certificate")
 
-    def start(self) -> None:
+    def start(self, health: TaskHealth | None = None) -> None:
         """Raises AgentError when the port is taken or a file cannot be read."""
         config = self._config
         if not config.port or config.tls_cert is None or config.tls_key is None or config.client_ca is None:
@@ -128,7 +129,8 @@ class NodeApi:
             hint = f"if another kubelet or agent uses this address, choose a port other than {config.port}"
             raise AgentError(f"the node server cannot start: {error}", hint) from None
         self._stop = server.stop
-        self._tasks.spawn(self._renew(config.tls_cert, server.reload_certificate), "renew")
+        renew = partial(self._renew, config.tls_cert, server.reload_certificate)
+        self._tasks.supervise("node-certificate", renew, critical=False, health=health)
 
     async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
         """New connections are shown the certificate that the file has by now."""
@@ -140,8 +142,10 @@ class NodeApi:
             try:
                 reload()
                 shown = now
+                report_healthy()
             except (OSError, ValueError) as error:  # its key may be being written: the next look takes both
                 log.warning("could not load the renewed certificate: error=%s", error)
+                report_failure(f"could not load the renewed certificate: {error}")
 
     async def close(self) -> None:
         await self._tasks.close()

@@ -43,3 +43,5 @@ class Shared:
     volumes_dir: Path
     mounts: bool = True
     clock: Callable[[], float] = time.time
+    secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""

@@ -7,6 +7,7 @@
                                                    KillContainer (probe failed, definition changed) <+-> restarts
        deleted, rejected, or all containers done:
             KillContainer (containers, then sidecars from the last to the first) -> StopSandbox -> Cleanup -> Forget
+       the host shuts down: the same up to StopSandbox
 
 A decision lists every action that can start now. The worker starts those that are not already running, and calls
 `step` again when anything changes. Repeating a decision for the same input is harmless. `wake_at` is the time at
@@ -33,6 +34,7 @@ CRASH_BACKOFF_LAST = 300.0
 CRASH_BACKOFF_RESET = 600.0
 GRACE_SECONDS_MIN = 2
 DEADLINE = Rejection("DeadlineExceeded", "Pod was active on the node longer than the specified deadline")
+SANDBOX_LOST = Rejection("Terminated", "Pod sandbox ended before all containers had run, and restartPolicy is Never")
 
 
 @dataclass(frozen=True)
@@ -131,6 +133,8 @@ def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
     if status.get("phase") in ("Succeeded", "Failed"):
         # The deadline does not apply to a pod that has already ended.
         return _end(pod, observed)
+    if observed.shutdown_grace is not None:
+        return Decision(_stop(pod, observed))
     wake = math.inf
     deadline = pod["spec"].get("activeDeadlineSeconds")
     if deadline is not None and (began := seconds(status.get("startTime"))):
@@ -151,15 +155,20 @@ def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace:
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}") for n, c in first)
 
 
-def _end(pod: Mapping[str, Any], observed: Observed) -> Decision:
+def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
+    """Containers first, then sandboxes; empty when all have stopped."""
     grace = 1 if observed.gone and not deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)
-    if kills := _kill(pod, observed.all_running(), grace):
-        return Decision(kills)
-    ready = tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready)
-    if ready:
-        return Decision(ready)
+    if observed.shutdown_grace is not None:
+        grace = min(grace, observed.shutdown_grace)
+    kills = _kill(pod, observed.all_running(), grace)
+    return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
+
+
+def _end(pod: Mapping[str, Any], observed: Observed) -> Decision:
+    if stops := _stop(pod, observed):
+        return Decision(stops)
     if not observed.cleaned:
         return Decision((Cleanup(),))
     if deleting(pod) or observed.gone:
@@ -176,6 +185,9 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
     if kills := _kill(pod, strays, grace_seconds(pod)):
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
+    if not usable:
+        # Their host ports would hide those of the next sandbox.
+        stale += [s for s in observed.sandboxes if s.id in observed.dead]
     if stale:
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
     if not usable:
@@ -234,6 +246,8 @@ def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: f
     if observed.containers and attempt:
         done = [c for c in spec["containers"] if not should_restart(pod, c, observed.newest(c["name"]))]
         began = any(observed.newest(c["name"]) is not None for c in spec["containers"])
+        if policy == "Never" and len(done) < len(spec["containers"]) and not _failed_init(pod, observed):
+            return Decision((Reject(SANDBOX_LOST),))
         if policy == "Never" or (began and len(done) == len(spec["containers"])):
             return Decision(_end(pod, observed).actions, wake_at=wake)
     if observed.volumes_failed:
@@ -375,6 +389,8 @@ def _prune(observed: Observed) -> list[Action]:
             else:
                 used.add(container.sandbox_id)
     for sandbox in observed.sandboxes[1:]:
-        if not sandbox.ready and sandbox.id not in used:
+        if sandbox.id in observed.dead:
+            actions.append(StopSandbox(sandbox.id))
+        elif not sandbox.ready and sandbox.id not in used:
             actions.append(RemoveSandbox(sandbox.id))
     return actions

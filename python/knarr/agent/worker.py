@@ -7,24 +7,28 @@ The worker decides nothing itself. Whenever an action ends, it calls `step` agai
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from knarr.kits.tasks import Backoff
+from knarr.kits.tasks import Backoff, describe_error, supervise
 
+from . import interrupted
 from . import step as steps
 from .admission import demands
-from .observed import Observed, Rejection, deleting
+from .observed import Observed, ProbeState, Rejection, deleting
 from .pod_actions import PodActions
-from .podspec import every_container, referenced
+from .podspec import every_container, pod_dir, referenced
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .runtime import Container, ContainerState, Sandbox
 from .shared import Shared
 from .status import OWNED, pod_status
+
+log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
 EVICTION_GRACE_SECONDS = 1
@@ -49,6 +53,8 @@ class PodWorker(PodActions):
         self.demands = demands(pod)
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: dict[str, Any] = dict(pod.get("status") or {})
+        self._shutdown_grace: int | None = None
+        self._stopped = asyncio.Event()
 
     @property
     def ended(self) -> bool:
@@ -91,6 +97,25 @@ class PodWorker(PodActions):
             self._tell("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
+    async def shut_down(self, grace_max: int) -> None:
+        """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
+        running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
+        # A container that always restarts does so whatever its exit code is.
+        if running and self.pod["spec"].get("restartPolicy", "Always") != "Always":
+            self._interrupted |= running
+            try:
+                await asyncio.to_thread(interrupted.write, pod_dir(self._shared.facts(), self.pod), self._interrupted)
+            except OSError as error:
+                log.warning("could not record the interrupted containers: pod=%s error=%s", self.name, error)
+        self._shutdown_grace = grace_max
+        self._cancel("start", "sandbox")
+        self._latch.set()
+        await self._stopped.wait()
+
+    async def reported(self) -> None:
+        """Wait until the API server has the pod's status."""
+        await self._reporter.flushed()
+
     async def remove_dead(self) -> None:
         """The records of a pod that has ended, with what its containers wrote: the disk is short."""
         if (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
@@ -109,36 +134,68 @@ class PodWorker(PodActions):
 
     async def run(self) -> None:
         """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
-        shared = self._shared
-        shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
-        self._tasks.spawn(self._reporter.run(), "status")
+        self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+        self._tasks.supervise(f"pod/{self.name}/status", self._reporter.run, critical=False)
         try:
-            while not self.finished:
-                now = shared.clock()
-                wake = min(self._resize_step(now), self._volumes_step(now))
-                decision = steps.step(self.pod, self._observe(), now)
-                self._sync_probes()
-                self._show(decision, now)
-                for action in decision.actions:
-                    self.begin(action)
-                wake = min(wake, decision.wake_at, self._usage_step(now))
-                if not self.finished:
-                    await self._latch.wait(None if wake == math.inf else max(wake - shared.clock(), 0.0) + 0.001)
+            await supervise(f"pod/{self.name}", self._loop, critical=False)
         finally:
+            self._stopped.set()
             for _, probes in self._probes():
                 await probes.close()
             await self._tasks.close()
 
+    async def _loop(self) -> None:
+        clock = self._shared.clock
+        try:
+            while not self.finished:
+                wake = self._sync(clock())
+                await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
+                error, self._action_error = self._action_error, None
+                if error is not None:
+                    raise error
+        except Exception as failure:
+            self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
+            raise
+
+    def _sync(self, now: float) -> float:
+        """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
+        wake = min(self._resize_step(now), self._volumes_step(now))
+        decision = steps.step(self.pod, self._observe(), now)
+        self._sync_probes()
+        self._show(decision, now)
+        for action in decision.actions:
+            self.begin(action)
+        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._doing):
+            self._stopped.set()
+        return min(wake, decision.wake_at, self._usage_step(now))
+
+    def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
+        super()._action_failed(key, error)
+        if key[0] == "volumes":
+            self._volumes_due = 0.0
+
+    def _dead_sandboxes(self) -> frozenset[str]:
+        if ("sandbox", "") in self._doing:
+            return frozenset()  # the runtime may list the new one before it is ready
+        return frozenset(s.id for s in self.sandboxes.values() if not s.ready) - self._stopped_sandboxes
+
+    def _probe_states(self) -> dict[str, ProbeState]:
+        if self._shutdown_grace is not None:
+            # Services stop sending new connections during the grace period, as they do for a deleted pod.
+            return dict.fromkeys(self.containers, ProbeState(ready=False))
+        return {cid: probes.state for cid, probes in self._probes()}
+
     def _observe(self) -> Observed:
         by_name: dict[str, list[Container]] = {}
         for container in self.containers.values():
-            by_name.setdefault(container.name, []).append(container)
+            shown = interrupted.as_failed(container) if container.id in self._interrupted else container
+            by_name.setdefault(container.name, []).append(shown)
         for found in by_name.values():
             found.sort(key=lambda c: (c.attempt, c.created_at), reverse=True)
         return Observed(
             sandboxes=tuple(sorted(self.sandboxes.values(), key=lambda s: (s.attempt, s.created_at), reverse=True)),
             containers={name: tuple(found) for name, found in by_name.items()},
-            probes={cid: probes.state for cid, probes in self._probes()},
+            probes=self._probe_states(),
             failures={name: one.failure for name, one in self._histories.items() if one.failure},
             backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
             rejection=self._rejection,
@@ -151,6 +208,8 @@ class PodWorker(PodActions):
             hooks=frozenset(cid for cid, run in self._runs.items() if run.post_start),
             resources=self._resizer.applied,
             resize=tuple(conditions(self._resizer.pending, self._resizer.progress)),
+            dead=self._dead_sandboxes(),
+            shutdown_grace=self._shutdown_grace,
         )
 
     def _show(self, decision: steps.Decision, now: float) -> None:
@@ -197,7 +256,9 @@ class PodWorker(PodActions):
         ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
         if ended or self._status.get("phase") in ("Succeeded", "Failed"):
             return math.inf
-        if now < self._volumes_due or ("volumes", "") in self._doing:
+        if ("volumes", "") in self._doing:
+            return math.inf  # its end wakes the worker
+        if now < self._volumes_due:
             return self._volumes_due
         self._volumes_due = math.inf
         self._spawn(("volumes", ""), self._setup_volumes())
@@ -229,7 +290,7 @@ class PodWorker(PodActions):
             return math.inf
         if now >= self._usage_due:
             self._usage_due = now + USAGE_PERIOD_SECONDS
-            self._spawn(("usage", ""), self._check_usage())
+            self._once("usage", "", self._check_usage)
         return self._usage_due
 
     async def _check_usage(self) -> None:
@@ -246,7 +307,7 @@ class PodWorker(PodActions):
 
     def _sync_probes(self) -> None:
         wanted: dict[str, tuple[Container, Mapping[str, Any]]] = {}
-        if not self._gone:
+        if not self._gone and self._shutdown_grace is None:
             specs = {c["name"]: c for c in every_container(self.pod)}
             for container in self.containers.values():
                 spec = specs.get(container.name)

@@ -346,7 +346,9 @@ def end_node(config: Config, node: int | None, say: Callable[[str], None]) -> No
         say("the node's network namespace was not found; stopping its pods without it")
     with node_netns.inside(node):
         try:
-            remove_node(config.data_dir, config.cri, config.node_name, config.docker_endpoint)
+            remove_node(
+                config.data_dir, config.cri, config.node_name, config.docker_endpoint, cni_bin_dir=config.cni_bin_dir
+            )
         except AgentError as error:
             raise Refusal(error.message, error.hint) from None
         remove_network()

@@ -52,10 +52,14 @@ def holders(inode: int) -> Iterator[str]:
             continue
 
 
+def mount_table() -> list[list[str]]:
+    """The fields of each line of mountinfo. Pods choose some of the names, so they may have any bytes."""
+    return [os.fsdecode(line).split(" ") for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]]
+
+
 def mounted(inode: int) -> list[str]:
     """The mount points of the namespace, such as /run/netns/NAME."""
-    rows = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines()]
-    return [row[4] for row in rows if row[3] == f"net:[{inode}]"]
+    return [row[4] for row in mount_table() if row[3] == f"net:[{inode}]"]
 
 
 @contextmanager

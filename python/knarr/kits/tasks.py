@@ -34,6 +34,17 @@ class TaskSet:
         task.add_done_callback(self._done)
         return task
 
+    def supervise(
+        self,
+        name: str,
+        run: Callable[[], Awaitable[object]],
+        *,
+        critical: bool = True,
+        health: TaskHealth | None = None,
+    ) -> asyncio.Task[None]:
+        """Spawn a task that is restarted when it fails; see the function `supervise`."""
+        return self.spawn(supervise(name, run, critical=critical, health=health), name)
+
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:

@@ -149,6 +149,14 @@ class TestNode:
         await self.api.stop()
         await drain_and_remove(self.config)
 
+    def condition(self, kind: str) -> tuple[str, str]:
+        """Status and message of one of the Node's conditions."""
+        conditions = (self.api.get("nodes", NODE) or {})["status"]["conditions"]
+        return next(((c["status"], c["message"]) for c in conditions if c["type"] == kind), ("", ""))
+
+    def reserved_addresses(self) -> set[str]:
+        return {path.name for path in (self.config.cni_dir / "ipam" / self.config.bridge).glob("10.*")}
+
     # Pods
 
     def run(self, name: str, *containers: dict[str, Any], **spec: Any) -> None:

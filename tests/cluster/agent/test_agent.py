@@ -283,6 +283,7 @@ async def test_a_pod_whose_sandbox_is_killed_is_made_anew_with_its_containers(no
             break
         await asyncio.sleep(0.02)
     assert f" {node.status('p')['podIP']}/" in await node.logs("p")
+    assert node.reserved_addresses() == {node.status("p")["podIP"]}
     events = node.api.events("p")
     assert ("Normal", "Killing", "Stopping container c0") in events
     assert ("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.") in events

@@ -41,10 +41,18 @@ hostpaths.remove(config)
 left = [str(path) for top in tops for path in top.rglob("*")]
 assert left == [], left
 assert (config.logs_dir / "x").read_text() == "log"
+Path("/var/log/pods").mkdir()
+mounts.mount("tmpfs", "/var/log/pods", "tmpfs")
+Path("/var/log/pods/foreign").touch()
+hostpaths.make(config)
+hostpaths.remove(config)
+assert Path("/var/log/pods/foreign").exists(), "an administrator's own mount stays"
+mounts.unmount("/var/log/pods")
+Path("/var/log/pods").rmdir()
 Path("/var/lib/kubelet").mkdir()
 Path("/var/lib/kubelet/config.yaml").touch()
 hostpaths.make(config)
-assert not Path("/var/log/pods").exists()
+assert not Path("/var/log/pods").exists() and not hostpaths.owned(config)
 """
 
 

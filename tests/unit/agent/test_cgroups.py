@@ -7,7 +7,9 @@ import os
 from pathlib import Path
 
 import pytest
+from knarr.agent import slices
 from knarr.agent.cgroups import Cgroups, parent_path
+from knarr.agent.qos import QosGroups
 from knarr.agent.runtime import Limits
 
 LIMITS = Limits(cpu_shares=102, cpu_quota=20_000, cpu_period=100_000, memory=64 << 20)
@@ -77,3 +79,57 @@ def test_a_group_is_removed_when_what_was_killed_in_it_has_ended(
     monkeypatch.setattr("time.sleep", sleep)
     Cgroups(tmp_path, unified=True).remove("/knarr-x", kill=True)
     assert not group.exists()
+
+
+def version_2(root: Path, controllers: str = "cpu memory pids") -> Cgroups:
+    (root / "cgroup.controllers").write_text(controllers)
+    return Cgroups.detect(root)
+
+
+def test_a_limit_without_its_controller_is_an_error(tmp_path: Path) -> None:
+    cgroups = version_2(tmp_path, "cpu pids")
+    with pytest.raises(OSError, match="cgroup_enable=memory"):
+        cgroups.create(POD, LIMITS)
+    cgroups.create(POD, Limits(), pids=50)
+    assert (tmp_path / POD[1:] / "pids.max").read_text() == "50"
+
+
+def test_containers_get_only_the_settings_that_the_kernel_has(tmp_path: Path) -> None:
+    cgroups = version_2(tmp_path)
+    (tmp_path / "a").mkdir()
+    (tmp_path / "a/memory.oom.group").touch()
+    assert cgroups.container_settings() == {"memory.oom.group": "1"}
+    (tmp_path / "a/memory.swap.max").touch()
+    assert cgroups.container_settings() == {"memory.oom.group": "1", "memory.swap.max": "0"}
+
+
+async def test_qos_groups_weigh_what_their_pods_request(tmp_path: Path) -> None:
+    pod = {"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "500m"}}}]}}
+    total = {"cpu": 4000, "memory": 1 << 30, "pid": 900}
+    await QosGroups(version_2(tmp_path), "id", "cgroupfs", lambda: total, lambda: [pod, pod], limit_pids=True).sync()
+    files = ("cpu.weight", "memory.max", "pids.max", "burstable/cpu.weight", "besteffort/cpu.weight")
+    values = [(tmp_path / "knarr-id/kubepods" / name).read_text() for name in files]
+    assert values == ["157", str(1 << 30), "900", "39", "1"]
+
+
+def test_with_the_systemd_driver_systemd_manages_the_groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    calls: list[str] = []
+    monkeypatch.setattr(slices, "_systemctl", lambda *words: calls.append(" ".join(words)))
+    monkeypatch.setattr(slices, "SYSTEMD_DIR", tmp_path)
+    units = tmp_path / "system"
+    units.mkdir()
+    cgroups, unit = version_2(tmp_path), "knarrid-burstable-poduid_1.slice"
+    path = parent_path("id", "Burstable", "uid-1", "systemd")
+    assert path == f"/knarrid.slice/knarrid-burstable.slice/{unit}"
+    cgroups.create(path, LIMITS, 50)
+    limits = "CPUWeight=4 CPUQuota=20% MemoryMax=67108864 TasksMax=50"
+    assert calls == [f"start {unit}", f"set-property --runtime {unit} {limits}"]
+    assert {each.name for each in units.iterdir()} == {"knarrid.slice.d", "knarrid-.slice.d"}
+
+    scope = tmp_path / path[1:] / "cri-containerd-abc.scope"
+    scope.mkdir(parents=True)
+    (scope / "memory.current").write_text("7")
+    assert cgroups.accounts(f"{path}/abc").memory == 7
+    emptied(scope)
+    cgroups.remove_node("id")
+    assert calls[2:] == ["stop knarrid.slice"] and not list(units.iterdir())

@@ -35,3 +35,13 @@ def test_the_names_of_logs_and_who_may_have_a_folder(tmp_path: Path, monkeypatch
     assert hostpaths.is_free(tmp_path) and hostpaths.is_free(tmp_path / "none"), "a dead link is nobody's"
     (tmp_path / "file").touch()
     assert not hostpaths.is_free(tmp_path)
+
+
+def test_log_links_of_another_kubelet_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hostpaths, "LINKS", tmp_path)
+    (tmp_path / "file").touch()
+    (tmp_path / "other.log").symlink_to(tmp_path / "file")
+    pod = {"metadata": {"name": "p" * 200, "namespace": "d", "uid": "u"}}
+    name, target = hostpaths.link(pod, Container("a" * 64, "s", "c", 2, ContainerState.RUNNING, 1))
+    hostpaths.keep_links({name: target})
+    assert {path.name for path in tmp_path.iterdir()} == {"file", "other.log", name}

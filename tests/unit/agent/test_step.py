@@ -418,3 +418,23 @@ def test_a_pod_deleted_at_any_moment_is_forgotten_with_nothing_left(subject: dic
     world.run(until=steps.Forget)
     assert isinstance(world.done[-1], steps.Forget)
     assert not world.observed.any_running() and not any(s.ready for s in world.observed.sandboxes)
+
+
+def test_a_dead_sandbox_is_stopped_before_it_is_replaced_or_removed() -> None:
+    dead = seen(ran("c", EXITED, 255), boxes=(box(ready=False),), dead=frozenset({"s0"}))
+    check(pod(), dead, steps.StopSandbox("s0"))
+    check(pod(deleted=True), dead, steps.StopSandbox("s0"))
+    check(pod(), replace(dead, dead=frozenset()), steps.CreateSandbox(1))
+    replaced = seen(ran("c", sandbox=1), boxes=(box(1), box(ready=False)), dead=frozenset({"s0"}))
+    check(pod(), replaced, steps.StopSandbox("s0"))
+
+
+def test_a_pod_that_never_restarts_fails_if_it_loses_its_sandbox_halfway() -> None:
+    observed = seen(ran("i", EXITED), boxes=(box(ready=False),))
+    check(pod(init=(init("i"),), policy="Never"), observed, steps.Reject(steps.SANDBOX_LOST))
+
+
+def test_a_shutdown_stops_a_pod_and_keeps_its_volumes() -> None:
+    check(pod(), seen(ran("c"), shutdown_grace=9), steps.KillContainer("c0", "c", 9, "Stopping container c"))
+    check(pod(), seen(ran("c", EXITED), shutdown_grace=9), steps.StopSandbox("s0"))
+    check(pod(), seen(ran("c", EXITED), boxes=(box(ready=False),), shutdown_grace=9))

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Sequence
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.agent import AgentConfig, AgentError, run
-from knarr.cluster import kubeconfig, masters, node_netns, notify, registration
-from knarr.cluster.config import Config, default_data_dir
+from knarr.cluster import kubeconfig, masters, node_netns, node_settings, notify, registration
+from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
 log = logging.getLogger(__name__)
@@ -24,6 +24,7 @@ def for_cluster(config: Config) -> None:
     """Run the node of this data directory until SIGTERM."""
     paths = config.paths
     dns = config.service_address(10)
+    thresholds = node_settings.thresholds(config.eviction_hard)
     agent = AgentConfig(
         kubeconfig=paths.kubeconfig("agent"),
         node_name=config.node_name,
@@ -33,14 +34,24 @@ def for_cluster(config: Config) -> None:
         cri_endpoint=config.cri or "",
         docker_endpoint=config.docker or "",
         cluster_dns=(dns,),
+        api_address=config.service_address(1),
         cluster_cidr=config.cluster_cidr,
         bind=config.node_ip,
         tls_cert=paths.pki / "kubelet.crt",
         tls_key=paths.pki / "kubelet.key",
         client_ca=paths.pki / "ca.crt",
         labels=registration.labels(config.labels),
-        taints=registration.taints(config.taints),
-        host_paths=config.real and config.data_dir == default_data_dir(),
+        taints=registration.taints(config.initial_taints),
+        host_paths=config.real and config.primary,
+        max_pods=config.max_pods,
+        pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
+        system_reserved=node_settings.reserved(config.system_reserved),
+        eviction_hard=thresholds or None,
+        system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
+        cluster_domain=config.cluster_domain,
+        resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
+        pod_routing=config.pod_routing,
+        cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
     )
     forwarder = masters.forward(config)
 
@@ -66,28 +77,6 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     dns: the Service address at which this node answers DNS queries; "" if pods do that.
     """
 
-    async def network(companion: Companion) -> None:
-        from knarr.agent.node import pod_cidrs
-        from knarr.client import HttpClient, load_kubeconfig
-        from knarr.network.node import NetworkConfig, NodeNetwork
-
-        settings = NetworkConfig(
-            node_name=config.node_name,
-            cluster_cidr=config.cluster_cidr,
-            bridge=config.bridge,
-            own_network=config.own_network,
-            pod_routing=config.pod_routing,
-            cluster_domain=config.cluster_domain,
-            resolv_conf=config.resolv_conf,
-            cni_dir=config.cni_dir,
-            cni_bin_dirs=config.cni_bin_dirs,
-            dns_address=dns,
-        )
-        async with HttpClient(load_kubeconfig(proxy_kubeconfig)) as client:
-            await NodeNetwork(
-                settings, client, record=log.warning, pod_cidrs=lambda: pod_cidrs(companion.node()), pods=list
-            ).run()
-
     async def images(companion: Companion) -> None:
         from knarr.agent.loaded import keep
         from knarr.client import HttpClient, load_kubeconfig
@@ -97,9 +86,9 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
 
     try:
         run(
-            config,
+            replace(config, proxy_kubeconfig=proxy_kubeconfig, dns_address=dns),
             on_ready=notify.ready,
-            companions=companions if config.runtime == "hollow" else (*companions, network, images),
+            companions=companions if config.runtime == "hollow" else (*companions, images),
         )
     except AgentError as error:
         raise Refusal(error.message, error.hint) from None

@@ -1,0 +1,53 @@
+"""Runs an agent until a signal ends it."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from collections.abc import Callable, Sequence
+
+from knarr.client import Connection, load_kubeconfig
+
+from .agent import Agent, CompanionTask
+from .config import SHUTDOWN_SIGNAL, AgentConfig
+
+
+async def serve(
+    config: AgentConfig,
+    connection: Connection,
+    on_ready: Callable[[], None] | None,
+    companions: Sequence[CompanionTask],
+) -> None:
+    """Until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError when the node cannot be brought up."""
+    stop, host_down = asyncio.Event(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(number, stop.set)
+    loop.add_signal_handler(SHUTDOWN_SIGNAL, host_down.set if config.real else stop.set)
+    async with Agent(config, connection) as agent:
+        starting = asyncio.create_task(_start(agent, on_ready, companions))
+        stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
+        await asyncio.wait((starting, stopping, down), return_when=asyncio.FIRST_COMPLETED)
+        if starting.done():
+            starting.result()
+        await asyncio.wait((stopping, down), return_when=asyncio.FIRST_COMPLETED)
+        starting.cancel()
+        down.cancel()
+        if not stop.is_set():
+            shutdown = asyncio.create_task(agent.shut_down())
+            await asyncio.wait((stopping, shutdown), return_when=asyncio.FIRST_COMPLETED)
+            stopping.cancel()
+            if shutdown.done():
+                shutdown.result()
+            shutdown.cancel()
+
+
+async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
+    await agent.serve(companions)
+    await agent.node.ready.wait()
+    if on_ready is not None:
+        on_ready()
+
+
+def connection_of(config: AgentConfig) -> Connection:
+    return load_kubeconfig(config.kubeconfig)

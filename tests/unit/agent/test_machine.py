@@ -1,0 +1,38 @@
+"""Goal: reservations and eviction thresholds reduce what pods may request. Method: a machine with round numbers."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from knarr.agent import AgentError
+from knarr.agent.machine import Machine, allocatable, check_reserved, huge_page_resources
+
+from tests.cluster.agent.node import config_for
+
+MACHINE = Machine(cpus=4, memory=8 << 30, memory_available=0, disk=10**11, disk_available=0, pids=0, pids_max=32768)
+
+
+def amounts(**settings: object) -> list[str]:
+    found = allocatable(MACHINE, config_for(Path(), **settings))
+    return [found[name] for name in ("cpu", "memory", "ephemeral-storage", "pods")]
+
+
+def test_allocatable_is_capacity_less_reserved_and_eviction_thresholds() -> None:
+    assert amounts() == ["4", f"{(8192 - 100) << 10}Ki", str(90 * 10**9), "110"]
+    assert amounts(
+        system_reserved={"cpu": "500m", "memory": "1Gi", "ephemeral-storage": "5G"},
+        eviction_hard={"memory.available": "25%", "nodefs.available": "1G"},
+        max_pods=7,
+    ) == ["3500m", f"{5 << 20}Ki", str(94 * 10**9), "7"]
+
+
+def test_a_reservation_of_the_whole_machine_is_rejected() -> None:
+    with pytest.raises(AgentError, match="system-reserved memory=8Gi leaves nothing"):
+        check_reserved(MACHINE, config_for(Path(), system_reserved={"memory": "8Gi"}))
+
+
+def test_huge_page_sizes_are_the_kernels(tmp_path: Path) -> None:
+    for kilobytes in (2048, 524288, 16777216):
+        (tmp_path / f"hugepages-{kilobytes}kB").mkdir()
+    assert huge_page_resources(tmp_path) == ("hugepages-16Gi", "hugepages-2Mi", "hugepages-512Mi")
