@@ -159,7 +159,7 @@ def test_any_node_leaves_the_routes_to_the_others(address: str, cidr: str) -> No
 @generated
 @given(policy_rules, addresses, fields(name=names, protocol=protocols, containerPort=numbers))
 def test_any_policy_isolates_its_pods(nft: Nft, rule: Object, address: str, port: Object) -> None:
-    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, LocalPods(list, "knarr0", Path()))
+    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, LocalPods(list, Path()))
     deliver(enforcer.namespaces)
     deliver(enforcer.policies, item("bad", spec={"ingress": [rule]}), item("good", spec={"policyTypes": ["Egress"]}))
     for name, own in (("bad", address), ("good", "10.244.0.2")):
@@ -172,6 +172,19 @@ def test_any_policy_isolates_its_pods(nft: Nft, rule: Object, address: str, port
 
 def test_a_pod_does_not_start_while_the_policies_are_unknown(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(enforcement, "SECURE_SECONDS_MAX", 0.01)
-    pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.244.0.2",))], "knarr0", Path())
+    pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.244.0.2",))], Path())
     with pytest.raises(NetworkError, match="the API server has not listed the networkpolicies"):
         asyncio.run(Enforcer(Mock(), Mock(), "here", nft, PODS, pods).secure_pod("new"))
+
+
+def test_policies_apply_to_another_runtimes_network_unless_it_enforces_them(nft: Nft) -> None:
+    pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.88.0.2",))], Path())
+    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, pods, own_network=False)
+    deliver(enforcer.namespaces)
+    deliver(enforcer.pods)
+    deliver(enforcer.policies, item("closed"))
+    asyncio.run(enforcer.step())
+    assert "10.88.0.2 : jump allow_" in nft.run("list map ip knarr-policies ingress")
+    ip("link", "add", "cilium_host", "type", "bridge")
+    asyncio.run(enforcer.step())
+    assert "knarr" not in nft.run("list ruleset")

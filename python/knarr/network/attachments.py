@@ -43,10 +43,11 @@ class Attachment(NamedTuple):
 
 
 def attachment_of(sandbox_id: str, record: Object) -> Attachment:
-    """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError if it is incomplete."""
+    """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError unless it describes one
+    IPv4 address behind a bridge."""
     result = record["result"]
     bridge, outer, inner = result["interfaces"]
-    (assigned,) = (each for each in result["ips"] if ":" not in each["address"])
+    (assigned,) = result["ips"]
     address = IPv4Interface(assigned["address"])
     return Attachment(
         sandbox_id=sandbox_id,
@@ -62,28 +63,26 @@ def attachment_of(sandbox_id: str, record: Object) -> Attachment:
 
 
 class LocalPods:
-    """The pods on this node's bridge. cni_dir: the agent's CNI directory."""
+    """This node's pods that have an address of their own. cni_dir: the agent's CNI directory."""
 
-    def __init__(self, pods: Callable[[], Iterable[LocalPod]], bridge: str, cni_dir: Path) -> None:
-        self._pods, self._bridge, self._cni_dir = pods, bridge, cni_dir
-        self._attachments: dict[str, Attachment] = {}
+    def __init__(self, pods: Callable[[], Iterable[LocalPod]], cni_dir: Path) -> None:
+        self._pods, self._cni_dir = pods, cni_dir
+        self._attachments: dict[str, Attachment | None] = {}
 
     def pods(self) -> list[LocalPod]:
         return [pod for pod in self._pods() if pod.address]
 
     def attachments(self) -> list[Attachment]:
-        """Those that have a record. Each record is read once."""
-        found = (self._attachments.get(pod.sandbox_id) or self._read(pod.sandbox_id) for pod in self.pods())
-        self._attachments = {each.sandbox_id: each for each in found if each is not None}
-        return list(self._attachments.values())
+        """Those that have a record. It is complete once the sandbox has an address, and is read once."""
+        known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
+        self._attachments = {each: known[each] if each in known else self._read(each) for each in sandboxes}
+        return [each for each in self._attachments.values() if each is not None]
 
     def _read(self, sandbox_id: str) -> Attachment | None:
-        for path in (
-            LIBCNI_RESULTS / f"{self._bridge}-{sandbox_id}-{POD_LINK}",
-            self._cni_dir / "results" / f"{sandbox_id}.json",
-        ):
+        libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")
+        for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:
                 return attachment_of(sandbox_id, json.loads(path.read_bytes()))
-            except (OSError, LookupError, ValueError):
-                continue  # the other runtime's, or the sandbox is being set up or removed
+            except (FileNotFoundError, LookupError, ValueError):
+                continue  # another runtime or plugin, or the sandbox is being removed
         return None

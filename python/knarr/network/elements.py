@@ -167,9 +167,8 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering) -> E
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
             if not add(made, "services", key, reached):
                 made.add("refused", key)
-        for address in service.guarded:
-            if ":" not in address:
-                made.guard(f"{address} . {port.protocol} . {port.port}", service.sources)
+        for address in sorted(set(service.guarded).intersection(outside)):
+            made.guard(f"{address} . {port.protocol} . {port.port}", service.sources)
         if port.node_port:
             key = f"{port.protocol} . {port.node_port}"
             if not add(made, "node_ports", key, reached):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 from typing import Any
 
 from knarr.client import Client, Resource
@@ -27,6 +28,8 @@ POLICIES = Resource("networking.k8s.io", "v1", "networkpolicies", "NetworkPolicy
 PODS = Resource("", "v1", "pods", "Pod")
 IDENTITY = ("namespace", "name", "uid", "resourceVersion")
 SECURE_SECONDS_MAX = 30.0
+OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
+"""How the links of networks that enforce policies themselves begin: Calico, Cilium, Antrea, kube-router, OVN."""
 
 
 class NetworkError(Exception):
@@ -34,10 +37,17 @@ class NetworkError(Exception):
 
 
 class Enforcer:
-    """Enforces the policies for one node's pods."""
+    """Enforces the policies for one node's pods. own_network: False if the runtime has brought its own."""
 
     def __init__(
-        self, client: Client, record: Record, node: str, nft: Nft, cluster_cidr: str, local: LocalPods
+        self,
+        client: Client,
+        record: Record,
+        node: str,
+        nft: Nft,
+        cluster_cidr: str,
+        local: LocalPods,
+        own_network: bool = True,
     ) -> None:
         self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
         self._state = state = State(node)
@@ -45,6 +55,7 @@ class Enforcer:
         self._needs_pods = asyncio.Event()
         self._waiting: set[asyncio.Event] = set()
         self._removed = False
+        self._own_network = own_network
         self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
         self.pods = Watch(client, PODS, record, changed, state.put_pod, state.remove_pod, known_of)
         self.namespaces = Watch(
@@ -68,7 +79,7 @@ class Enforcer:
 
     async def secure_pod(self, uid: str) -> None:
         """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
-        if self.policies.informer.synced.is_set() and not self._state.policies:
+        if self.policies.informer.synced.is_set() and not self._is_needed():
             return
         sandboxes = {each.sandbox_id for each in self._local.pods() if each.pod["metadata"]["uid"] == uid}
         if not sandboxes:  # it uses the host's network
@@ -82,8 +93,14 @@ class Enforcer:
             raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
         finally:
             self._waiting.discard(applied)
-        if self._state.policies and not sandboxes <= {each.sandbox_id for each in self._local.attachments()}:
+        unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
+        if unguarded and self._own_network and self._state.policies:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
+
+    def _is_needed(self) -> bool:
+        if not self._state.policies:
+            return False
+        return self._own_network or not any(name.startswith(OTHER_ENFORCERS) for _, name in socket.if_nameindex())
 
     def _obstacle(self) -> str:
         for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
@@ -93,12 +110,12 @@ class Enforcer:
 
     async def step(self) -> None:
         """Bring the kernel up to date, and release the pods that waited for it. Raises NftError, OSError."""
-        if self._state.policies:
+        if needed := self._is_needed():
             self._needs_pods.set()
             await self.namespaces.informer.synced.wait()
             await self.pods.informer.synced.wait()
         waiting = list(self._waiting)
-        if self._state.policies:
+        if needed:
             self._state.set_running(map(self._running, self._local.pods()))
             rules = self._state.settle()
             ports = port_elements(self._local.attachments(), rules.maps.get(INGRESS, {}))

@@ -55,12 +55,12 @@ class NodeNetwork:
     ) -> None:
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
-        self._local = LocalPods(pods, config.bridge, config.cni_dir)
+        self._local = LocalPods(pods, config.cni_dir)
         self._dns = dns.ClusterDns(config.cluster_domain, config.resolv_conf, address, tables) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
         self._proxy = Proxy(client, record, node, services, self._dns, frozenset({address} if address else ()))
         self._routes = PodRoutes(client, record, node, config.cluster_cidr, config.pod_routing == "vxlan")
-        self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local)
+        self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
 
@@ -76,11 +76,11 @@ class NodeNetwork:
             start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
             start("firewall", partial(reconcile, self._open_firewall, "check the output of `iptables -S`"))
             start("service-proxy", self._proxy.run)
+            start("network-policies", self._enforcer.run)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
             if own_network:
                 start("pod-routes", self._routes.run)
-                start("network-policies", self._enforcer.run)
                 start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT))
                 start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
                 hint = "install iptables and the CNI plugins"
@@ -88,8 +88,7 @@ class NodeNetwork:
 
     async def secure_pod(self, uid: str) -> None:
         """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
-        if self._config.own_network:
-            await self._enforcer.secure_pod(uid)
+        await self._enforcer.secure_pod(uid)
 
     async def _configure_kernel(self) -> None:
         await asyncio.to_thread(kernel.configure)

@@ -127,11 +127,8 @@ class State:
             return
         if taken := set(self.taken.get(key, ())):
             self.problems[key] = f"the external address {min(taken)} is another Service's cluster IP and is ignored"
-            service = replace(
-                service,
-                external_addresses=tuple(each for each in service.external_addresses if each not in taken),
-                guarded=tuple(each for each in service.guarded if each not in taken),
-            )
+            remaining = tuple(each for each in service.external_addresses if each not in taken)
+            service = replace(service, external_addresses=remaining)
         if names:
             names.put(service, behind)
         if self.answered_here.isdisjoint(service.cluster_addresses):

@@ -27,7 +27,7 @@ def test_ranges_are_read_as_the_api_reads_them(text: str, expected: str) -> None
     assert str(parse_network(text)) == expected
 
 
-@given(st.builds("{}{}".format, st.ip_addresses(), st.text(max_size=4)))
+@given(st.builds("{}{}".format, st.ip_addresses(), st.text("%/.:0a ;}\n\u0663", max_size=4)))
 @example("fe80::1% }; flush ruleset")
 def test_parsed_values_contain_no_syntax(text: str) -> None:
     for parsed in (*parse_each(parse_address, [text], ignore), *parse_each(parse_network, [text], ignore)):
