@@ -11,6 +11,7 @@ import ssl
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from clusters import KNARR, Cluster, Done, cluster, eventually, run
@@ -214,3 +215,42 @@ def test_a_host_of_another_cluster_keeps_what_it_has(master: Cluster, tmp_path: 
         assert done.code == 1 and "config.json is gone" in done.err.splitlines()[0], done
         assert os.path.exists(other.data_dir / "store") and (other.data_dir / "pki" / "ca.key").exists()
         (other.data_dir / "config.json").write_bytes(before)
+
+
+def request_certificates(master: Cluster, name: str, address: str, renewal: bool = False) -> tuple[int, Any]:
+    """Code and body of the response to a node that joins or renews."""
+    requests = {file: request(make_key()) for file in ("agent", "kubelet", "proxy")}
+    body = {"name": name, "address": address, "requests": requests}
+    if not renewal:
+        return master.http("POST", "/knarr/v1/join", body)
+    node = {"Impersonate-User": f"system:node:{name}", "Impersonate-Group": "system:nodes"}
+    return master.http("POST", "/knarr/v1/certificates", body, headers=node)
+
+
+def register(master: Cluster, name: str, *addresses: str) -> None:
+    status = {"addresses": [{"type": "InternalIP", "address": address} for address in addresses]}
+    assert master.http("POST", "/api/v1/nodes", {"metadata": {"name": name}, "status": status})[0] == 201
+
+
+@pytest.mark.parametrize("name", ["KUBERNETES", "*.example", "hook.team.svc", "a.b.svc.cluster.local", "10.96.0.10"])
+def test_a_node_name_cannot_stand_for_something_else(master: Cluster, name: str) -> None:
+    assert request_certificates(master, name, "127.77.3.10")[0] in (409, 422)
+
+
+def test_a_node_renews_only_for_its_own_address_while_it_exists(master: Cluster) -> None:
+    own = "127.77.3.11"
+    assert request_certificates(master, "renewer", own, renewal=True)[0] == 403
+    codes = {own: 200, ADDRESS: 409, f"::ffff:{ADDRESS}": 422, "10.96.0.10": 422, "hook.team.svc": 422}
+    register(master, "renewer", *codes)  # a node can write anything into its status
+    codes["127.77.3.12"] = 403
+    assert {each: request_certificates(master, "renewer", each, renewal=True)[0] for each in codes} == codes
+
+
+def test_the_name_of_a_live_node_is_free_only_after_its_lease_expires(master: Cluster) -> None:
+    assert request_certificates(master, "alive", "127.77.3.13")[0] == 200
+    register(master, "alive", "127.77.3.13")
+    code, status = request_certificates(master, "alive", "127.77.3.13")
+    assert code == 409 and status["details"]["retryAfterSeconds"], status
+    expired = json.dumps({"spec": {"renewTime": "2020-01-01T00:00:00.000000Z"}})
+    master.ok("patch", "lease", "alive", "-n", "kube-node-lease", "-p", expired)
+    assert request_certificates(master, "alive", "127.77.3.13")[0] == 200

@@ -7,20 +7,23 @@ node can only be itself, whatever it requests. Only a host with a token for mast
 invitation to the group of masters.
 
 Each name belongs to one host, which is recorded in the node's Lease. So if two hosts join at the same time with the
-same name, one is refused, even at different masters.
+same name, one is refused, even at different masters. A token for nodes never gets the name of a node that is alive.
 """
 
 from __future__ import annotations
 
 import base64
 import datetime
+import ipaddress
+import re
 import socket
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer
-from knarr.errors import Conflict, StatusError
+from knarr.errors import Conflict, NotFound, StatusError
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
@@ -31,14 +34,18 @@ ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the
 MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 KUBELET_PORT = 10250
-PROBE_SECONDS = 1.0
+PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
+NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 LEASE_SECONDS = 40  # as nodes say of their own: after it a name may be another's
 
 
 def join(server: ApiServer, request: Request) -> Response:
     """POST /knarr/v1/join"""
     asked = request.object("knarr.dev/v1", "Join")
-    name, address = text(asked, "name"), text(asked, "address")
+    if asked.get("settingsOnly"):
+        return answer(request, {"settings": dict(server.settings)})
+    name, address = text(asked, "name"), host_address(server, text(asked, "address"))
+    check_name(server, name, address)
     member = asked.get("member")
     if member is not None and MASTERS not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
@@ -46,10 +53,10 @@ def join(server: ApiServer, request: Request) -> Response:
     told: Object = {"settings": dict(server.settings), "masters": masters(server)}
     if member is None:
         told["certificates"] = signed(server, name, address, asked)
-        claim(server, name, address)
+        claim(server, name, address, may_replace=False)
         return answer(request, told)
     refuse_taken(server, name, address)
-    claim(server, name, address)
+    claim(server, name, address, may_replace=True)  # with the CA's key, a master can be any node anyway
     told["keys"] = {file: (pki_dir(server) / file).read_text() for file in KEYS}
     if server.shares:
         told["store"] = server.shares
@@ -69,7 +76,15 @@ def renew(server: ApiServer, request: Request) -> Response:
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    return answer(request, {"certificates": signed(server, name, text(asked, "address"), asked)})
+    address = host_address(server, text(asked, "address"))
+    node = node_of(server, name)
+    if node is None:
+        raise StatusError.forbidden("", "", "", f"node {name} is not registered")
+    if address not in internal_addresses(node):
+        raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
+    certificates = signed(server, name, address, asked)
+    record_address(server, name, address)
+    return answer(request, {"certificates": certificates})
 
 
 def leave(server: ApiServer, request: Request) -> Response:
@@ -95,6 +110,36 @@ def text(asked: Object, field: str) -> str:
     if not isinstance(value, str) or not value:
         raise StatusError.bad_request(f"{field} is required")
     return value
+
+
+def invalid(message: str) -> StatusError:
+    return StatusError(message, code=422, reason="Invalid")
+
+
+def host_address(server: ApiServer, given: str) -> str:
+    """The address in canonical form. It goes into a serving certificate, so it must not be a name, or the address of a
+    Service or pod. Raises StatusError."""
+    try:
+        address = ipaddress.ip_address(given)
+    except ValueError:
+        raise invalid(f"{given!r} is not an IP address") from None
+    if address.is_unspecified or address.is_multicast or getattr(address, "ipv4_mapped", None) or "%" in given:
+        raise invalid(f"{given} is not the address of a host")
+    for field in ("service_cidr", "cluster_cidr"):
+        if field in server.settings and address in ipaddress.ip_network(server.settings[field]):
+            raise invalid(f"{address} is in the cluster's own range {server.settings[field]}")
+    return str(address)
+
+
+def check_name(server: ApiServer, name: str, address: str) -> None:
+    """The name goes into a serving certificate too, so it must not stand for anything else. Raises StatusError."""
+    if len(name) > 253 or not NODE_NAME.fullmatch(name):
+        raise invalid(f"{name!r} is not a node name")
+    if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
+        raise invalid(f"the node name {name} is the address of another host")
+    domain = server.settings.get("cluster_domain", "cluster.local")
+    if name.endswith((".svc", f".svc.{domain}", f".pod.{domain}")):
+        raise Conflict(f"{name} belongs to a master, a Service or a pod")
 
 
 def refuse_unreachable(address: str) -> None:
@@ -145,7 +190,7 @@ def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[s
 
     serving = x509.load_pem_x509_certificate((pki_dir(server) / "apiserver.crt").read_bytes())
     own = serving.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    taken = [*own, *general_names(each for each in masters if each)]
+    taken = general_names(each.lower() for each in (*(str(name.value) for name in own), *masters) if each)
     for each, given in zip(general_names((name, address)), (name, address), strict=True):
         if each in taken:
             raise Conflict(f"{given} belongs to a master")
@@ -173,8 +218,11 @@ def node_leaves(name: str, address: str) -> list[Any]:
     ]
 
 
-def claim(server: ApiServer, name: str, address: str) -> None:
-    """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it."""
+def claim(server: ApiServer, name: str, address: str, may_replace: bool) -> None:
+    """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
+
+    may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
+    """
     now = datetime.datetime.now(datetime.UTC)
     wanted: Object = {
         "apiVersion": "coordination.k8s.io/v1",
@@ -187,14 +235,19 @@ def claim(server: ApiServer, name: str, address: str) -> None:
         if found is None:
             server.local.create(wanted)
             return
-        holder = found["metadata"].get("annotations", {}).get(ADDRESS) or node_address(server, name)
+        node = node_of(server, name)
+        # a Node that never joined is a master's
+        holder = found["metadata"].get("annotations", {}).get(ADDRESS) or next(iter(internal_addresses(node or {})), "")
         if holder != address and renewed(found):
-            raise Conflict(f"node {name} already exists, at {holder}")
+            raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
+        if node is not None and renewed(found) and not may_replace:
+            # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
+            raise Conflict(f"node {name} was alive within the last {LEASE_SECONDS} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
         metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS: address}
         server.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
-        if error.code == 409 and error.details:  # somebody else has written it since
+        if error.code == 409 and "name" in (error.details or {}):  # somebody else has written it since
             raise Conflict(f"another host is joining as {name}") from None
         raise
 
@@ -205,11 +258,20 @@ def renewed(lease: Object) -> bool:
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
 
 
-def node_address(server: ApiServer, name: str) -> str:
-    """The address of a Node that never joined, which is a master's."""
-    node = server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}) or {}
-    addresses = node.get("status", {}).get("addresses", [])
-    return next((str(each["address"]) for each in addresses if each.get("type") == "InternalIP"), "another host")
+def record_address(server: ApiServer, name: str, address: str) -> None:
+    """Note a node's current address in its Lease, which frees the previous one for other hosts."""
+    lease = ("coordination.k8s.io", "v1", "leases", "kube-node-lease", name)
+    patch = {"metadata": {"annotations": {ADDRESS: address}}}
+    with suppress(NotFound):
+        server.local.request("patch", *lease, body=patch, content_type="application/merge-patch+json")
+
+
+def node_of(server: ApiServer, name: str) -> Object | None:
+    return server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
+
+
+def internal_addresses(node: Object) -> list[str]:
+    return [each["address"] for each in node.get("status", {}).get("addresses", []) if each.get("type") == "InternalIP"]
 
 
 def masters(server: ApiServer) -> list[str]:
