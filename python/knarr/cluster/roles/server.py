@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 import os
-import resource
 import signal
 import threading
+import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
-from knarr.cluster import notify, stores
+from knarr.cluster import master_node, notify, stores
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.prepare import prepare
 from knarr.cluster.refusal import Refusal
@@ -19,6 +19,8 @@ from knarr.errors import OpenError
 
 # How often the store's metrics and the certificate files are checked.
 LOOK_SECONDS = 10
+# After a start, the Node is labelled as soon as the agent has registered it.
+REGISTRATION_POLL_SECONDS = 0.05
 log = logging.getLogger(__name__)
 
 
@@ -34,10 +36,6 @@ def run(config: Config) -> None:
         )
     stores.refuse(config)
     prepare(config)
-    # Each connection needs a file descriptor, and the store must always get one. The soft limit exists only for users
-    # of select(2), so raise it, like Go programs do.
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda _number, _frame: stop.set())
@@ -67,7 +65,9 @@ def run(config: Config) -> None:
         # a signal interrupts the wait, and its handler runs in between
         server.publish()
         shown = written(config)
+        label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
+            master_node.reconcile(server.local, config)
             server.publish()
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now
@@ -75,6 +75,14 @@ def run(config: Config) -> None:
         raise Refusal(str(error), error.hint) from None
     finally:
         server.stop()
+
+
+def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:
+    """Label the Node if it appears soon; otherwise the regular checks do it."""
+    end = time.monotonic() + LOOK_SECONDS
+    while not master_node.reconcile(server.local, config) and time.monotonic() < end:
+        if stop.wait(REGISTRATION_POLL_SECONDS):
+            return
 
 
 def member(config: Config) -> dict[str, Any]:
