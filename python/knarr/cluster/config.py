@@ -22,6 +22,7 @@ from knarr.cluster import config_file, node_settings, registration, settings, st
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import flag_of
+from knarr.kits.paths import make_directory, write_atomic
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 FORMAT = 1  # format of the data directory: incremented when an older version could not work with it
@@ -376,6 +377,8 @@ def remembered(directory: str) -> dict[str, Any]:
     for name, fits in SHAPES.items():
         if name in values and not fits(values[name]):
             raise damaged(path, f"{name} is {json.dumps(values[name])}")
+    if values and not {"node_name", "node_ip"} <= values.keys():
+        raise Refusal(f"{path} was not written by knarr", "name another directory with --data-dir")
     return values
 
 
@@ -543,15 +546,5 @@ def bracketed(address: str) -> str:
 
 def write_private(path: Path, data: bytes) -> None:
     """Write a file with mode 0600 atomically: readers see either the old content or the new one."""
-    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    scratch = path.with_name(f".{path.name}.{os.getpid()}")
-    descriptor = os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(scratch, path)
-    except OSError:
-        scratch.unlink(missing_ok=True)
-        raise
+    make_directory(path.parent, 0o700)
+    write_atomic(path, data, 0o600)

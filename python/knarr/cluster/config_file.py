@@ -37,7 +37,7 @@ OTHER_NAMES = {
 }
 BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 YAML_TAG = "tag:yaml.org,2002:"
-SYNTAX_HINT = "write one `key: value` on each line, indent with spaces, and quote values with special characters"
+SYNTAX_HINT = "write `key: value` with a plain space, indent with spaces, and quote values with special characters"
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,24 +9,33 @@ from __future__ import annotations
 import base64
 import dataclasses
 import re
-import socket
 import ssl
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
+from http.client import HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.cluster import lifecycle
-from knarr.cluster.config import Config, load, remembered, resolved, settle, write_private
+from knarr.cluster import lifecycle, startup
+from knarr.cluster.address import source_address
+from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import Answer, ask, reason
 from knarr.cluster.masters import remember
 from knarr.cluster.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import SHARED
 from knarr.cluster.tokens import TOKEN
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
 
 CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
+RESPONSE_SECONDS_MAX = 60.0
+BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
+SHARED_DEFAULTS = {name: DEFAULTS[name] for name in SHARED}  # an older master does not send the settings that it lacks
+Say = Callable[[str], None]
+NO_RESPONSE = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
 ANOTHER = "on a master, run `knarr token create --print-join-command`, and use the command that it prints"
 
 
@@ -37,7 +46,7 @@ def join(
     ca_hash: str,
     master: bool,
     given: Mapping[str, Any],
-    say: Callable[[str], None],
+    say: Say,
 ) -> None:
     """Join and start; returns once the node is Ready. If the host has already joined, only starts it. Raises
     Refusal."""
@@ -48,19 +57,21 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", ANOTHER)
     directory = resolved(data_dir)
     if remembered(directory):
-        start_again(directory, ca_hash, master, say)
+        start_again(directory, ca_hash, master, given, say)
         return
     for name in ("kubeconfig", "tls_san"):
         if given.get(name) and not master:
             raise Refusal(f"--{name.replace('_', '-')} is for masters", "leave it out")
+    detect = given.get("node_ip") in (None, "auto")
     chosen = {
-        "node_ip": given.get("node_ip") or address_towards(url),
+        "node_ip": address_towards(url) if detect else given["node_ip"],
+        "node_ip_detected": detect,
         "port": given.get("port") or urlsplit(url).port,
         "role": "master" if master else "node",
         "join": url.removeprefix("https://"),
     }
     config = settle(directory, {**given, **chosen})
-    lifecycle.refuse_unfit(config)
+    given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
     if config.paths.store.exists():
         raise Refusal(
             f"{directory} holds a cluster's data, and {config.paths.config} is gone",
@@ -71,7 +82,10 @@ def join(
     fresh = not any(config.paths.data_dir.iterdir())
     try:
         authority = trusted(url, ca_hash)
-        files = (ask_master if master else ask_node)(config, url, authority, token, given)
+        settings = shared(cluster_settings(url, authority, token, say), given)
+        config = settle(directory, {**dataclasses.asdict(config), **settings})
+        lifecycle.refuse_unfit(config, lambda _warning: None)  # the start below shows the warnings
+        files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
     except BaseException:  # an interrupt too
         if fresh:
             undo(config.paths, there)
@@ -85,7 +99,7 @@ def join(
     lifecycle.up_detached(config, say)
 
 
-def start_again(directory: str, ca_hash: str, master: bool, say: Callable[[str], None]) -> None:
+def start_again(directory: str, ca_hash: str, master: bool, given: Mapping[str, Any], say: Say) -> None:
     """Start a host that has already joined. Raises Refusal if it joined another cluster, or with another role."""
     from knarr.kits.certificates import key_hash
 
@@ -97,7 +111,7 @@ def start_again(directory: str, ca_hash: str, master: bool, say: Callable[[str],
         )
     if known.master != master:
         raise Refusal(f"this host has already joined as a {known.role}", "run `knarr leave` first")
-    lifecycle.up_detached(known, say)
+    lifecycle.up_detached(startup.configure(startup.Requested(directory, dict(given), {}), say), say)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,28 +123,28 @@ class Told:
     contents: dict[str, bytes]
 
 
-def ask_node(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any]) -> Told:
+def ask_node(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
     """Join as a node. The private keys are created here and never leave this host. Raises Refusal."""
     from knarr.kits.certificates import make_key, pem_of_key, request
 
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: request(key) for name, key in keys.items()}
     asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
-    answer = told(url, authority, token, asked)
+    answer = told(url, authority, token, asked, say)
     contents = {"pki/ca.crt": authority.encode()}
     for name, key in keys.items():
         contents[f"pki/{name}.key"] = pem_of_key(key)
         contents[f"pki/{name}.crt"] = answer["certificates"][name].encode()
-    return Told(shared(answer["settings"], given), answer["masters"], contents)
+    return Told(shared(SHARED_DEFAULTS | answer["settings"], given), answer["masters"], contents)
 
 
-def ask_master(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any]) -> Told:
+def ask_master(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     Raises Refusal."""
     asked = {"name": config.node_name, "address": config.node_ip, "member": config.member_address}
-    answer = told(url, authority, token, asked)
+    answer = told(url, authority, token, asked, say)
     contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
-    settings = shared(answer["settings"], given)
+    settings = shared(SHARED_DEFAULTS | answer["settings"], given)
     if "store" not in answer:
         contents["invitation"] = base64.b64decode(answer["invitation"])
         return Told(settings, answer["masters"], contents)
@@ -158,12 +172,8 @@ def checked_server(text: str) -> str:
 
 def address_towards(url: str) -> str:
     """The local address for connections to a server. Raises Refusal."""
-    parts = urlsplit(url)
     try:
-        family, _, _, _, there = socket.getaddrinfo(parts.hostname, parts.port, type=socket.SOCK_DGRAM)[0]
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:  # connecting a datagram socket sends nothing
-            probe.connect(there)
-            return str(probe.getsockname()[0])
+        return source_address(urlsplit(url).hostname or "")
     except OSError as cause:
         raise Refusal(f"{url} cannot be reached: {cause.strerror}", "check --server and this host's routes") from None
 
@@ -176,10 +186,10 @@ def trusted(url: str, ca_hash: str) -> str:
     strange = ssl.create_default_context()
     strange.check_hostname, strange.verify_mode = False, ssl.CERT_NONE
     try:
-        answer = ask(f"{url}/ca.crt", strange)
+        answer = ask(f"{url}/ca.crt", strange, seconds=RESPONSE_SECONDS_MAX)
         found = key_hash(answer.body)
-    except OSError as cause:
-        raise Refusal(f"{url} does not respond: {reason(cause)}", "check that a master runs there") from None
+    except (OSError, HTTPException) as cause:
+        raise Refusal(f"{url} does not respond: {reason(cause)}", NO_RESPONSE) from None
     except ValueError:
         raise Refusal(f"{url} is not a knarr server: it does not publish a CA", ANOTHER) from None
     if found != ca_hash:
@@ -197,12 +207,41 @@ def refuse_clock(answer: Answer) -> None:
         raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
 
 
-def told(url: str, authority: str, token: str, asked: dict[str, Any]) -> dict[str, Any]:
+def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> Answer:
+    """Send a request to join, and repeat it while the cluster asks for patience. Raises Refusal."""
+    context = ssl.create_default_context(cadata=authority)
+    responses: list[Answer] = []
+
+    def pending() -> str:
+        try:
+            response = ask(f"{url}/knarr/v1/join", context, "POST", body, token, RESPONSE_SECONDS_MAX)
+        except (OSError, HTTPException) as cause:
+            if isinstance(getattr(cause, "reason", None), ssl.SSLCertVerificationError):
+                message = f"{url} could not prove that it belongs to that cluster: {reason(cause)}"
+                raise Refusal(message, ANOTHER) from None
+            raise Refusal(f"{url} does not respond: {reason(cause)}", NO_RESPONSE) from None
+        status = response.object()
+        if response.code in (429, 503) or (status.get("details") or {}).get("retryAfterSeconds"):
+            return str(status.get("message") or f"HTTP status {response.code}")
+        responses.append(response)
+        return ""
+
+    wait_until(
+        "the cluster to accept this host", pending, Deadline(BUSY_SECONDS_MAX), "see `knarr status` on a master", say
+    )
+    return responses[0]
+
+
+def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
+    """The shared settings, so that the host can be checked against them before it joins. Empty if the master is too old
+    for this request, or rejects the token: the request to join reports that. Raises Refusal."""
+    settings: dict[str, Any] = post(url, authority, token, {"settingsOnly": True}, say).object().get("settings", {})
+    return settings
+
+
+def told(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
     """The cluster's response to a request to join. Raises Refusal."""
-    try:
-        answer = ask(f"{url}/knarr/v1/join", ssl.create_default_context(cadata=authority), "POST", asked, token, 30)
-    except OSError as cause:
-        raise Refusal(f"{url} could not prove that it belongs to that cluster: {reason(cause)}", ANOTHER) from None
+    answer = post(url, authority, token, asked, say)
     found = answer.object()
     if answer.code == 401:
         raise Refusal("the token is unknown or has expired", ANOTHER)
@@ -215,8 +254,9 @@ def told(url: str, authority: str, token: str, asked: dict[str, Any]) -> dict[st
 
 
 HINTS = {
-    400: "name an address that the masters can reach with --node-ip",
+    400: "name an address that the masters can reach with --node-ip; `knarr check` shows a closed firewall",
     409: "use a different name and address, with --node-name and --node-ip",
+    422: "choose another --node-name or --node-ip",
     404: "the master runs an older version of knarr: upgrade it first",
 }
 

@@ -111,44 +111,35 @@ def begin(config: Config) -> None:
     detached supervisor does not need them and should not load them."""
     from knarr.cluster.prepare import prepare
 
-    refuse_unfit(config)
+    refuse_unfit(config, say_on_stderr)
     prepare(config)
 
 
-def refuse_unfit(config: Config) -> None:
-    """Report missing packages and conflicts before anything is changed. Raises Refusal."""
-    from knarr.cluster.prepare import refuse_taken_ports
+def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
+    """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
+    from knarr.cluster.prepare import in_child
+
+    def check_host() -> None:
+        from knarr.cluster import checks
+
+        checks.enforce(config, say)
 
     if supervisor_of(config) is not None:
         raise Refusal(
             f"a cluster already runs in {config.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
     stores.refuse(config)
-    if config.real:
-        from knarr.agent import preflight
+    if config.real and os.geteuid() == 0 and shutil.which("ip"):  # the checks below report if one is missing
         from knarr.cluster import node_netns
 
-        problem = preflight(config.cri, config.docker_endpoint)
-        if problem:
-            raise Refusal(*problem)
         node_netns.refuse(config)
-        if config.cri is None:
-            refuse_not_forwarding()
     if config.paths.run.exists():
         lock = locked(config)
         if lock is None:
             raise Refusal(f"a cluster already runs in {config.data_dir}", "run `knarr down` first")
         end_strays(config)
         os.close(lock)
-    refuse_taken_ports(config, {role for role in ROLES if role_of(config, role) is not None})
-
-
-def refuse_not_forwarding() -> None:
-    """Pods are reached through this host, so it must forward packets. Enables forwarding if permitted. Raises
-    Refusal."""
-    setting = Path("/proc/sys/net/ipv4/ip_forward")
-    if setting.read_text().strip() == "0" and not os.access(setting, os.W_OK):
-        raise Refusal("this host does not forward packets, and knarr may not change that", f"write 1 to {setting}")
+    in_child(check_host, "the host could not be checked")
 
 
 def refuse_other_settings(config: Config) -> None:
@@ -385,7 +376,16 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
 
 
 def delete_data(config: Config) -> None:
-    """Delete the data directory, its settings last, so that an interrupted deletion can be repeated."""
+    """Delete the data directory, its settings last, so that an interrupted deletion can be repeated. Raises Refusal."""
+    from knarr.agent.mounts import mount_points
+
+    directory = config.paths.data_dir.resolve()
+    mounted = mount_points(directory)
+    if foreign := [point for point in mounted if point != str(directory)]:
+        raise Refusal(
+            f"nothing was deleted, because a file system is mounted at {foreign[0]}",
+            "unmount it, then run `knarr reset`",
+        )
     if config.kubeconfig:
         copy, ours = Path(config.kubeconfig), config.paths.admin_kubeconfig
         # do not delete files that others have created there since
@@ -396,7 +396,9 @@ def delete_data(config: Config) -> None:
             shutil.rmtree(entry)
         elif entry != config.paths.config:
             entry.unlink()
-    shutil.rmtree(config.data_dir)
+    config.paths.config.unlink(missing_ok=True)
+    if not mounted and not config.paths.data_dir.is_symlink():  # those were set up by the administrator
+        directory.rmdir()
 
 
 def status(config: Config) -> dict[str, Any]:

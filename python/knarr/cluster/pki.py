@@ -24,6 +24,7 @@ from knarr.cluster import kubeconfig
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, Leaf, general_names, make_key, pem_of_key, sign
+from knarr.kits.paths import make_directory
 
 AUTHORITY_DAYS = 3650
 PUT_BACK = "restore it, or delete the cluster with `knarr down --purge` and start again"
@@ -61,7 +62,7 @@ def ensure(config: Config, anew: bool = False) -> None:
     """Create or replace missing and outdated certificates, keys and kubeconfigs. Idempotent, unless the renewal of a
     master's certificates is requested."""
     folder = config.paths.pki
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    make_directory(folder, 0o700)
     if not config.master:
         kubeconfig.write_all(config)
         return
@@ -182,13 +183,15 @@ def fits(
         return False
     if [a.value for a in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)] != [leaf.common_name]:
         return False
-    if not leaf.names:
-        return True
+    return not leaf.names or has_names(certificate, leaf.names)
+
+
+def has_names(certificate: x509.Certificate, names: tuple[str, ...]) -> bool:
     try:
         extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return False
-    return set(general_names(leaf.names)) <= set(extension.value)
+    return set(general_names(names)) <= set(extension.value)
 
 
 def read_certificate(path: Path) -> x509.Certificate:

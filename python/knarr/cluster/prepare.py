@@ -6,27 +6,31 @@ libraries for that.
 
 from __future__ import annotations
 
-import errno
 import fcntl
 import gc
-import ipaddress
 import json
 import os
 import pwd
+import re
 import shutil
-import socket
-import sys
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from knarr.agent.config import AgentConfig
-from knarr.cluster.config import Config, Paths, bracketed, write_private
+from knarr.cluster import masters
+from knarr.cluster.config import Config, Paths, bracketed, remembered, write_private
 from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.paths import make_directory
 
 RENEWAL_CHECK_SECONDS = 24 * 3600
+LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
+LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
+# what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
+FIRST_FILES = re.compile(r"pki|run|store|\.?(invitation|(masters|config)\.json|(agent|proxy)\.conf)(\..+)?")
 
 
 def prepare(config: Config) -> None:
@@ -38,6 +42,7 @@ def prepare(config: Config) -> None:
     fresh = not any(paths.data_dir.iterdir())
     try:
         with alone(paths.data_dir):
+            forget_previous_address(config)
             in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
             config.save()
     except BaseException as cause:  # an interrupt too
@@ -48,12 +53,29 @@ def prepare(config: Config) -> None:
         raise
 
 
+def forget_previous_address(config: Config) -> None:
+    """A single master with a new address must not take its old one for a second master."""
+    saved = remembered(config.data_dir)
+    if config.master and saved and saved["node_ip"] != config.node_ip:
+        previous = f"{bracketed(saved['node_ip'])}:{saved.get('port')}"
+        if masters.known(config) == [previous]:
+            config.paths.masters.unlink()
+
+
 @contextmanager
 def alone(directory: Path) -> Iterator[None]:
     """If two start at once, they create the files one after the other."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+
+    def pending() -> str:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return "another process holds it"
+        return ""
+
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        wait_until(f"the lock of {directory}", pending, Deadline(LOCK_SECONDS_MAX), "find that process with `lslocks`")
         yield
     finally:
         os.close(descriptor)
@@ -72,7 +94,7 @@ def make_data_dir(paths: Paths) -> None:
     directory = paths.data_dir
     another = "name another directory with --data-dir"
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(directory, 0o700)
         entries = [entry.name for entry in directory.iterdir()]
     except (FileExistsError, NotADirectoryError):
         raise Refusal(f"{directory} is not a directory", another) from None
@@ -85,11 +107,21 @@ def make_data_dir(paths: Paths) -> None:
         raise Refusal(f"{directory} belongs to {user_name(owner)}", f"run as that user, or {another}")
     if not os.access(directory, os.W_OK | os.X_OK):
         raise Refusal(f"{directory} cannot be written by this user", another)
-    if entries and not paths.config.exists() and not paths.pki.exists():
+    if not may_hold_cluster(paths, entries):
         raise Refusal(
             f"{directory} is not empty and holds no cluster", "name an empty or new directory with --data-dir"
         )
     os.chmod(directory, 0o700)
+
+
+def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
+    """Whether a directory with these entries is empty or knarr's. `knarr reset` deletes all that is in it, and many
+    other directories have a `pki` or a `config.json` too."""
+    names = [name for name in entries if name != LOST_AND_FOUND]
+    if not names or remembered(str(paths.data_dir)):
+        return True
+    lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
+    return paths.pki.exists() and (lost_its_settings or all(map(FIRST_FILES.fullmatch, names)))
 
 
 def user_name(uid: int) -> str:
@@ -166,86 +198,3 @@ def ensure_certificates(config: Config) -> None:
     pki.ensure(config)
     stamp = {"for": repr(config), "at": time.time(), "files": digests(config)}
     write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())
-
-
-def refuse_taken_ports(config: Config, running: Collection[str] = ()) -> None:
-    """Check that the ports of the roles are free, and report who uses them. Raises Refusal.
-
-    running: running roles of this cluster, which may use their own ports.
-    """
-    if config.port == AgentConfig.port:
-        raise Refusal(f"--port {config.port} is the node's own port", "choose another with --port")
-    if config.master and "server" not in running:
-        for address in dict.fromkeys((config.node_ip, "127.0.0.1")):
-            refuse_taken_port(address, config.port, "choose another with --port")
-        refuse_taken_port(config.node_ip, config.port + 1, "choose another with --port")
-    if "agent" not in running:
-        hint = "stop it, or give this node another address with --node-ip"
-        refuse_taken_port(config.node_ip, AgentConfig.port, hint)
-        refuse_taken_port(config.forwarder_host, config.forwarder_port, "choose another with --port")
-
-
-def refuse_taken_port(address: str, port: int, hint: str) -> None:
-    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((address, port))
-        except OSError as cause:
-            where = f"{bracketed(address)}:{port}"
-            if cause.errno == errno.EADDRINUSE:
-                raise Refusal(f"{where} is in use{by_whom(address, port)}", hint) from None
-            if cause.errno == errno.EADDRNOTAVAIL:
-                raise Refusal(
-                    f"{address} is not an address of this host", "name one of this host's addresses with --node-ip"
-                ) from None
-            raise Refusal(f"{where} cannot be opened: {cause.strerror}", hint) from None
-
-
-def by_whom(address: str, port: int) -> str:
-    """` by NAME (pid N)`, if it can be found out."""
-    inodes = listeners(address, port)
-    for entry in os.listdir("/proc"):
-        if not entry.isdigit():
-            continue
-        try:
-            if any(os.readlink(f"/proc/{entry}/fd/{fd}") in inodes for fd in os.listdir(f"/proc/{entry}/fd")):
-                return f" by {program(entry)} (pid {entry})"
-        except OSError:
-            continue
-    return ""
-
-
-def program(pid: str) -> str:
-    """The name of a process; for a script, the script and its first argument: `knarr server`. Raises OSError."""
-    with open(f"/proc/{pid}/cmdline") as file:
-        words = file.read().split("\0")[:-1]
-    if len(words) > 1 and os.path.basename(words[0]).startswith("python") and not words[1].startswith("-"):
-        return " ".join([os.path.basename(words[1]), *words[2:3]])
-    with open(f"/proc/{pid}/comm") as file:
-        return file.read().strip()
-
-
-def listeners(address: str, port: int) -> set[str]:
-    """`socket:[INODE]` of the listener on this port, at this address or at all addresses. Source: proc_net_tcp:
-    addresses are hexadecimal 32-bit words in the machine's byte order."""
-    packed = ipaddress.ip_address(address).packed
-    words = "".join(
-        packed[at : at + 4][:: 1 if sys.byteorder == "big" else -1].hex() for at in range(0, len(packed), 4)
-    )
-    inodes = set()
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        try:
-            with open(table) as file:
-                rows = [line.split() for line in file.readlines()[1:]]
-        except OSError:
-            continue
-        for fields in rows:
-            local, _, number = fields[1].rpartition(":")
-            # 0A: TCP_LISTEN. An IPv6 socket contains a mapped IPv4 address at its end.
-            if (
-                fields[3] == "0A"
-                and int(number, 16) == port
-                and (not local.strip("0") or local.endswith(words.upper()))
-            ):
-                inodes.add(f"socket:[{fields[9]}]")
-    return inodes

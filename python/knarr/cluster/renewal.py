@@ -47,10 +47,17 @@ def renew(config: Config, due: bool) -> list[str]:
     with alone(config.paths.data_dir):
         if config.master:
             pki.ensure(config, anew=not due)
-        elif not due or any(each.days < LEAF_DAYS / 3 for each in listed(config) if each.name in NODE_FILES):
+        elif not due or is_due(config):
             ask_cluster(config)
             pki.ensure(config)
     return sorted(path.stem for path in config.paths.pki.glob("*.crt") if path.read_bytes() != before.get(path))
+
+
+def is_due(config: Config) -> bool:
+    """Whether a node's certificates expire soon, or were issued for an earlier address."""
+    if not pki.has_names(pki.read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)):
+        return True
+    return any(each.days < LEAF_DAYS / 3 for each in listed(config) if each.name in NODE_FILES)
 
 
 def ask_cluster(config: Config) -> None:

@@ -98,6 +98,15 @@ def configure(request: Requested, say: Say) -> Config:
     return with_current_address(config, say)
 
 
+def preview(request: Requested, say: Say) -> Config:
+    """Like `configure`, but also for a host that is about to join."""
+    if "server" not in request.values or remembered(request.data_dir):
+        return configure(request, say)
+    role = "master" if request.values.get("master") else "node"
+    with request.locating_errors():
+        return settle(request.data_dir, {**request.values, "role": role})
+
+
 def with_current_address(config: Config, say: Say) -> Config:
     """Detect the address again if it was not given and the host has lost it. Raises Refusal."""
     if not config.node_ip_detected or address.is_local(config.node_ip):

@@ -12,7 +12,7 @@ import pytest
 from knarr.cluster import pki, registration, tokens
 from knarr.cluster.config import load, settle
 from knarr.cluster.health import Answer
-from knarr.cluster.join import checked_server, join, refuse_clock
+from knarr.cluster.join import checked_server, join, refuse_clock, told
 from knarr.cluster.refusal import Refusal
 
 TOKEN, HASH = "abcdef.0123456789abcdef", "sha256:" + "0" * 64
@@ -97,3 +97,13 @@ def test_a_torn_command_is_refused_before_anybody_is_asked(tmp_path: Path, token
     with pytest.raises(Refusal, match=said):
         join(str(tmp_path / "data"), "https://192.0.2.1:6443", token, ca_hash, False, {}, print)
     assert not (tmp_path / "data").exists()
+
+
+def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
+    busy = (503, b'{"message": "no leader"}')
+    responses = [busy, (409, b'{"details": {"retryAfterSeconds": 2}}'), (200, b'{"masters": []}'), busy]
+    monkeypatch.setattr("knarr.cluster.join.ask", lambda *_: Answer(*responses.pop(0), Message()))
+    assert told("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
+    monkeypatch.setattr("knarr.cluster.join.BUSY_SECONDS_MAX", 0)
+    with pytest.raises(Refusal, match="waiting for the cluster to accept this host: no leader"):
+        told("https://127.0.0.1:1", "", TOKEN, {})

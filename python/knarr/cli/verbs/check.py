@@ -1,0 +1,37 @@
+"""knarr check: probes whether this host can run a node."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import click
+
+from knarr.cli import options
+from knarr.cluster import checks, startup
+from knarr.cluster.refusal import Refusal
+
+
+@click.command()
+@options.data_dir
+@options.cluster
+@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+def command(data_dir: str | None, output: str | None, **given: Any) -> None:
+    """Check this host and its settings, and show how to fix each problem.
+
+    It changes nothing. The exit code is 1 if there is an error, and 0 if there are only warnings.
+    """
+    results = checks.run(startup.preview(options.requested(data_dir, given), options.warn))
+    failed = list(dict.fromkeys(name for name, result in results if result.status == "error"))
+    if output == "json":
+        rows = [
+            {"name": name, "status": each.status, "message": each.message, "fix": each.fix} for name, each in results
+        ]
+        click.echo(json.dumps({"ok": not failed, "checks": rows}, indent=1))
+    else:
+        for name, result in results:
+            click.echo(f"{result.status:9}{name:15}{result.message}")
+            if result.fix:
+                click.echo(f"{'':24}fix: {result.fix}")
+    if failed:
+        raise Refusal(f"these checks failed: {', '.join(failed)}", "apply the fixes, then run `knarr check` again")

@@ -1,0 +1,85 @@
+"""`knarr check`: probes this host, and names each problem with its fix. No check changes a setting of the host.
+
+A check is a function of the settings and the host that yields results. `selected` lists them.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable, Iterable
+
+from knarr.cluster.checks import kernel, network, ports
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, fatal, warning
+from knarr.cluster.config import Config, load, remembered
+from knarr.cluster.refusal import Refusal
+
+Check = Callable[[Config, Host], Iterable[Result]]
+
+
+def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
+    yield fatal("a node with real containers needs root", "run it as root, or use --runtime hollow")
+
+
+def selected(config: Config, starting: bool) -> dict[str, Check]:
+    """The checks for these settings, by name. starting: leave out what the agent is about to ask its runtime anyway."""
+    always: dict[str, Check] = {
+        "system": kernel.system,
+        "resolver": network.resolver,
+        "proxy": network.proxy,
+        "ports": ports.listening,
+    }
+    if not config.real:
+        return always
+    if os.geteuid() != 0:
+        return {"user": needs_root, **always, "cgroups": kernel.cgroups}
+    from knarr.cluster.checks import firewall, programs  # a hollow cluster starts faster without them
+
+    return {
+        **always,
+        "runtime": programs.runtime,
+        "programs": programs.tools,
+        "cni": programs.cni,
+        "modules": kernel.modules,
+        "sysctls": kernel.sysctls,
+        "cgroups": kernel.cgroups,
+        **({} if starting else {"cgroup-driver": programs.cgroup_driver}),
+        "nftables": programs.nftables,
+        "routes": network.routes,
+        "node-ports": ports.node_ports,
+        "tunnel": ports.tunnel,
+        "firewall": firewall.firewall,
+    }
+
+
+def run(config: Config, starting: bool = False) -> list[tuple[str, Result]]:
+    """The results of all checks, each with its check's name."""
+    results: list[tuple[str, Result]] = []
+    for name, check in selected(config, starting).items():
+        try:
+            results.extend((name, result) for result in check(config, Host()))
+        except (OSError, ValueError, LookupError, subprocess.SubprocessError) as cause:
+            results.append((name, warning(f"could not check {name}: {cause}", "fix that, then run `knarr check`")))
+    return results
+
+
+def enforce(config: Config, say: Callable[[str], None]) -> None:
+    """Report the problems before a start. Raises one Refusal with all that stop it.
+
+    A host that has run before is stopped only by fatal errors, and by those that changed settings cause: a cluster that
+    partly works is better than none.
+    """
+    results = run(config, starting=True)
+    tolerated = []
+    if remembered(config.data_dir) and any(result.status == "error" for _, result in results):
+        before = load(config.data_dir)
+        tolerated = results if before == config else run(before, starting=True)
+    errors = []
+    for name, result in results:
+        if result.fatal or (result.status == "error" and (name, result) not in tolerated):
+            errors.append(result)
+        elif result.status != "ok":
+            say(f"warning: {result.message}\n  fix: {result.fix}")
+    if errors:
+        raise Refusal("; ".join(each.message for each in errors), "; ".join(dict.fromkeys(each.fix for each in errors)))

@@ -1,0 +1,134 @@
+"""Checks of firewalls. They read the kernel's rules, which is faster than asking ufw or firewalld, and shows what is in
+force in this network namespace.
+
+The agent opens iptables for the pods by itself. It cannot override a drop in another nftables table, and it opens no
+port to other hosts.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import closing
+
+from knarr.agent import AgentConfig
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, error, ok, warning
+from knarr.cluster.config import Config
+from knarr.network.links import ip_json
+from knarr.network.nft import Nft, NftError
+from knarr.network.routing import VXLAN_PORT
+
+IPTABLES_SECONDS_MAX = 30
+FIREWALLD_TABLE = "inet firewalld"
+
+
+def firewall(config: Config, _host: Host) -> Iterator[Result]:
+    problems = list(ufw(config, iptables_rules()))
+    for table, rules in nftables_rules().items():
+        problems += firewalld(config, rules) if table == FIREWALLD_TABLE else dropping_chains(config, table, rules)
+    yield from problems or [ok("no rule is known to block the cluster")]
+
+
+def iptables_rules() -> str:
+    if shutil.which("iptables") is None:
+        return ""
+    command = ["iptables", "-w", "-S"]
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=IPTABLES_SECONDS_MAX).stdout
+
+
+def nftables_rules() -> dict[str, str]:
+    """The rules of the firewalls' IPv4 tables, by `FAMILY NAME`. Raises OSError."""
+    try:
+        with closing(Nft()) as nft:
+            chains = re.findall(r"^table ((?:ip|inet) (?!knarr)\S+) \{(.*?)^\}", nft.run("list chains"), re.M | re.S)
+            # Only these are listed in full: other tables may hold huge block lists, or belong to iptables.
+            tables = [table for table, text in chains if table == FIREWALLD_TABLE or drop_policies(table, text)]
+            return {table: nft.run(f"list table {table}") for table in tables}
+    except NftError as cause:
+        raise OSError(str(cause).splitlines()[0]) from None
+
+
+def drop_policies(table: str, rules: str) -> list[tuple[str, str]]:
+    """Name and hook of the chains that drop by default, except those of iptables."""
+    found = re.findall(r"chain (\S+) \{[^}]*?hook (input|forward) [^\n]*policy drop", rules)
+    return [(chain, hook) for chain, hook in found if table != "ip filter" or chain not in ("INPUT", "FORWARD")]
+
+
+def ufw(config: Config, rules: str) -> Iterator[Result]:
+    if "-j ufw-before-input" not in rules or "-P INPUT ACCEPT" in rules:
+        return
+    accepted = re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
+    for_all_ports = " ".join(rule for rule in accepted if "--dport" not in rule)
+    commands = []
+    if not covers(for_all_ports, config.node_ip):
+        for protocol, ports in host_ports(config).items():
+            opened = " ".join(re.findall(rf"-p {protocol} .*--dports? (\S+)", "\n".join(accepted)))
+            if closed := ",".join(str(port) for port in ports if not has_port(opened, port)):
+                commands.append(f"ufw allow from {subnet(config)} to any port {closed} proto {protocol}")
+    if commands:
+        yield warning("ufw blocks the cluster's other hosts, if there are any", " && ".join(commands))
+    if not mentions_pods(config, for_all_ports):
+        message = "ufw keeps pods from this host's own ports, except DNS and the API"
+        yield warning(message, f"ufw allow from {config.cluster_cidr}")
+
+
+def firewalld(config: Config, rules: str) -> Iterator[Result]:
+    def trust(*sources: str) -> str:
+        flags = " ".join(f"--add-source={source}" for source in sources)
+        return f"firewall-cmd --permanent --zone=trusted {flags} && firewall-cmd --reload"
+
+    trusts_by_default = re.search(r"^\s*(goto|jump) filter_IN_trusted$", rules, re.M)
+    if trusts_by_default:
+        return
+    sources = "\n".join(re.findall(r"^\s*(?:ip saddr|iifname) .* filter_IN_(?!policy|drop|block).*", rules, re.M))
+    if not mentions_pods(config, sources):
+        yield error("firewalld blocks the traffic of pods", trust(config.cluster_cidr, config.service_cidr))
+    if not covers(sources, config.node_ip):
+        yield warning("firewalld may block the cluster's other hosts, if there are any", trust(subnet(config)))
+
+
+def dropping_chains(config: Config, table: str, rules: str) -> Iterator[Result]:
+    for chain, hook in drop_policies(table, rules):
+        if mentions_pods(config, rules.partition(f"chain {chain} {{")[2].partition("\n\t}")[0]):
+            continue
+        ends = ("saddr", "daddr") if hook == "forward" else ("saddr",)
+        yield warning(
+            f"nftables chain `{table} {chain}` may drop the traffic of pods; also save the fix in its file",
+            " && ".join(f"nft insert rule {table} {chain} ip {end} {config.cluster_cidr} accept" for end in ends),
+        )
+
+
+def host_ports(config: Config) -> dict[str, tuple[int, ...]]:
+    """The ports that other hosts connect to, by protocol."""
+    return {"tcp": (*((config.port, config.port + 1) if config.master else ()), AgentConfig.port), "udp": (VXLAN_PORT,)}
+
+
+def has_port(ports: str, port: int) -> bool:
+    """Whether a list such as `22,6443:6444` has the port."""
+    return any(int(first) <= port <= int(last or first) for first, last in re.findall(r"(\d+)(?::(\d+))?", ports))
+
+
+def mentions_pods(config: Config, rules: str) -> bool:
+    return AgentConfig.bridge in rules or covers(rules, config.cluster_cidr)
+
+
+def covers(rules: str, addresses: str) -> bool:
+    """Whether the rules name an IPv4 network that contains these addresses."""
+    inner = ipaddress.ip_network(addresses)
+    named = (ipaddress.IPv4Network(each, strict=False) for each in re.findall(r"\d+(?:\.\d+){3}/\d+", rules))
+    return isinstance(inner, ipaddress.IPv4Network) and any(inner.subnet_of(each) for each in named)
+
+
+def subnet(config: Config) -> str:
+    """The subnet of the node's address, where the other hosts usually are. A public one has strangers in it."""
+    for link in ip_json("address", "show"):
+        for each in link.get("addr_info", ()):
+            if each.get("local") == config.node_ip:
+                network = ipaddress.ip_network((config.node_ip, each["prefixlen"]), strict=False)
+                if network.num_addresses > 1 and not network.is_global:
+                    return str(network)
+    return "OTHER_HOST"

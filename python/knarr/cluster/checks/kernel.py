@@ -1,0 +1,102 @@
+"""Checks of the kernel: modules, sysctls, cgroups and the machine's size."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+
+from knarr.cluster import node_settings
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, error, ok, warning
+from knarr.cluster.config import Config
+from knarr.kits.quantity import amount
+from knarr.network.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
+
+CGROUP_ROOT = "/sys/fs/cgroup"
+CONTROLLERS = ("cpu", "memory", "pids")
+
+
+def system(config: Config, host: Host) -> Iterator[Result]:
+    name, page_bytes = host.release("PRETTY_NAME") or "Linux", os.sysconf("SC_PAGE_SIZE")
+    yield ok(f"{name}, kernel {host.kernel}, {os.uname().machine}, page size {page_bytes >> 10} KiB")
+    reserved = node_settings.reserved(config.system_reserved)
+    for resource, capacity in (("cpu", os.cpu_count() or 1), ("memory", page_bytes * os.sysconf("SC_PHYS_PAGES"))):
+        if amount(reserved, resource) > capacity:
+            yield error(f"--system-reserved {resource}={reserved[resource]} is more than this host has", "reserve less")
+
+
+def modules(config: Config, host: Host) -> Iterator[Result]:
+    loadable, built_in = (module_names(host, file) for file in ("modules.dep", "modules.builtin"))
+    present = built_in | {name for name in MODULES if host.path(f"/sys/module/{name}").exists()}
+    if host.path(sysctl_path(BRIDGE_FILTER)).exists():
+        present.add("br_netfilter")
+    # Without these lists, as in a container, most built-in modules look like missing ones.
+    missing = [name for name in (MODULES if loadable else ["br_netfilter"]) if name not in present | loadable]
+    for name in missing:
+        optional = config.cri is not None or (name == "vxlan" and config.pod_routing != "vxlan")
+        fix = host.modules_command() + ("" if loadable else f"; in a container, run `modprobe {name}` on its host")
+        yield (warning if optional else error)(
+            f"kernel module {name} is missing; it is needed for {MODULES[name]}", fix
+        )
+    if "br_netfilter" in missing:
+        return
+    if "br_netfilter" in present:
+        yield ok("br_netfilter is loaded")
+    elif host.read("/proc/sys/kernel/modules_disabled") == "1":
+        yield error(
+            "br_netfilter is not loaded, and the kernel loads no more modules",
+            "echo br_netfilter > /etc/modules-load.d/br_netfilter.conf, then reboot",
+        )
+    elif shutil.which("modprobe") is None:
+        yield error("br_netfilter is not loaded, and modprobe is not installed", host.install_command("kmod"))
+    else:
+        yield ok("knarr will load br_netfilter")
+
+
+def module_names(host: Host, file: str) -> set[str]:
+    return set(re.findall(r"^[^:\n]*/([\w-]+)\.ko", host.read(f"/lib/modules/{host.kernel}/{file}"), re.M))
+
+
+def sysctls(_config: Config, host: Host) -> Iterator[Result]:
+    for name, value in SYSCTLS.items():
+        current = host.read(sysctl_path(name))
+        if current == value:
+            yield ok(f"{name} is {value}")
+        elif current and host.is_read_only(sysctl_path(name)):
+            yield error(
+                f"{name} is {current}, and knarr may not change that",
+                f"mount -o remount,rw /proc/sys, or start this container with --sysctl {name}={value}",
+            )
+        else:
+            yield ok(f"knarr will set {name} to {value}")
+
+
+def cgroups(config: Config, host: Host) -> Iterator[Result]:
+    root = host.path(CGROUP_ROOT)
+    unified = (root / "cgroup.controllers").exists()
+    if unified:
+        present = host.read(f"{CGROUP_ROOT}/cgroup.controllers").split()
+    else:
+        present = [name for name in CONTROLLERS if (root / name / "cgroup.procs").exists()]
+        if not present:
+            fix = f"mount -t cgroup2 none {CGROUP_ROOT}; `ip netns exec` hides them, so use `nsenter --net` instead"
+            yield error(f"no cgroups are mounted at {CGROUP_ROOT}", fix)
+            return
+    hierarchy = CGROUP_ROOT if unified else f"{CGROUP_ROOT}/{present[0]}"
+    if host.is_read_only(hierarchy):
+        yield error(f"{hierarchy} is read-only", f"mount -o remount,rw {hierarchy}")
+    missing = [name for name in CONTROLLERS if name not in present]
+    for name in missing:
+        severity = warning if name == "pids" and config.pod_max_pids <= 0 else error
+        yield severity(f"the {name} cgroup controller is off, so pods get no such limits", controller_fix(host, name))
+    if not missing:
+        yield ok(f"cgroup v{2 if unified else 1} with {', '.join(CONTROLLERS)}")
+
+
+def controller_fix(host: Host, name: str) -> str:
+    for file in ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt"):  # Raspberry Pi
+        if host.path(file).exists():
+            return f"sed -i '1s/$/ cgroup_enable={name}/' {file}, then reboot"
+    return f"boot with cgroup_enable={name} and without cgroup_disable={name}; in a container, delegate the controller"

@@ -1,0 +1,84 @@
+"""Checks of the host's network: routes, resolver and proxy."""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from knarr.agent import AgentConfig
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, error, ok, warning
+from knarr.cluster.config import Config
+from knarr.network.links import LINK, ip_json
+from knarr.network.routes import PROTOCOL, TUNNEL
+
+OWN_LINKS = (AgentConfig.bridge, LINK, TUNNEL)
+LEFTOVER_LINKS = ("cni0", "flannel.1", "kube-bridge", "cilium_host", "vxlan.calico", "weave")
+DEFAULT_ROUTE_BITS_MAX = 7  # VPNs replace the default route with a few short prefixes, such as 0.0.0.0/1
+
+
+def routes(config: Config, _host: Host) -> Iterator[Result]:
+    ranges = {"--service-cidr": config.service_cidr}
+    if config.cri is None:  # otherwise that runtime's CNI plugin routes the pod range
+        ranges["--cluster-cidr"] = config.cluster_cidr
+    foreign = [route for route in ip_json("-4", "route", "show") if is_foreign(route)]
+    problems = [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
+    yield from problems or [ok(f"no route overlaps {' or '.join(ranges.values())}")]
+
+
+def is_foreign(route: dict[str, Any]) -> bool:
+    ours = route.get("dev") in OWN_LINKS or str(route.get("protocol")) == str(PROTOCOL)
+    return not ours and route["dst"] != "default"
+
+
+def overlap(flag: str, cidr: str, route: dict[str, Any]) -> Result | None:
+    ours, theirs = ipaddress.IPv4Network(cidr), ipaddress.IPv4Network(route["dst"])
+    if theirs.prefixlen <= DEFAULT_ROUTE_BITS_MAX or not ours.overlaps(theirs):
+        return None
+    link = route.get("dev")
+    described = f"the route to {theirs}" + (f" on {link}" if link else "")
+    other_range = f"create the cluster with another {flag}"
+    if not theirs.subnet_of(ours):
+        return warning(f"{flag} {ours} hides a part of {described}", f"if that part is in use, {other_range}")
+    remove = f"ip link delete {link}" if link in LEFTOVER_LINKS else f"ip route delete {theirs}"
+    return error(f"{flag} {ours} overlaps {described}", f"if nothing uses it, run `{remove}`; else {other_range}")
+
+
+def resolver(config: Config, host: Host) -> Iterator[Result]:
+    path = config.resolv_conf or "/etc/resolv.conf"
+    if config.resolv_conf and (not host.path(path).exists() or host.path(path).is_dir()):
+        yield error(f"--resolv-conf {path} is not a file", "name an existing file, or leave it out")
+    elif servers := re.findall(r"^\s*nameserver\s+(\S+)", host.read(path), re.M):
+        yield ok(f"{path} names {', '.join(servers)}")
+    elif config.real:
+        yield warning(
+            f"{path} names no DNS server, so pods resolve only the cluster's names",
+            f"add `nameserver ADDRESS` to {path}, or name another file with --resolv-conf",
+        )
+
+
+def proxy(config: Config, _host: Host) -> Iterator[Result]:
+    # The proxy's URL may contain a password, so it is never shown.
+    if not (os.environ.get("HTTPS_PROXY") or os.environ.get("https_proxy")):
+        yield ok("HTTPS_PROXY is not set")
+    elif config.master and not bypasses_proxy(config.node_ip):
+        yield warning(
+            f"HTTPS_PROXY is set, so kubectl and other clients would reach {config.node_ip} through the proxy",
+            f'export NO_PROXY="${{NO_PROXY:-$no_proxy}},{config.node_ip}"',
+        )
+    else:
+        yield ok("HTTPS_PROXY is set; the cluster's own connections do not use it")
+
+
+def bypasses_proxy(text: str) -> bool:
+    address = ipaddress.ip_address(text)
+    for entry in (os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or "").split(","):
+        try:
+            if entry.strip() == "*" or address in ipaddress.ip_network(entry.strip(), strict=False):
+                return True
+        except ValueError:  # a name
+            continue
+    return address.is_loopback

@@ -1,0 +1,129 @@
+"""Checks that the ports of this host are free, and finds out who uses them."""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import os
+import socket
+import sys
+from collections.abc import Iterator
+
+from knarr.agent import AgentConfig
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, fatal, ok, warning
+from knarr.cluster.config import Config, bracketed
+from knarr.cluster.supervisor import role_of
+from knarr.network.links import links
+from knarr.network.routes import TUNNEL
+from knarr.network.routing import VXLAN_PORT
+
+SSH_PORT = 22
+
+
+def listening(config: Config, _host: Host) -> Iterator[Result]:
+    """The ports of the roles that are not running."""
+    other_port = "choose another with --port"
+    if config.port == AgentConfig.port:
+        yield fatal(f"--port {config.port} is the node's own port", other_port)
+        return
+    fixes = {}
+    if config.master and role_of(config, "server") is None:
+        for place in ((config.node_ip, config.port), ("127.0.0.1", config.port), (config.node_ip, config.port + 1)):
+            fixes[place] = other_port
+    if role_of(config, "agent") is None:
+        fixes[config.node_ip, AgentConfig.port] = "stop it, or give this node another address with --node-ip"
+        fixes[config.forwarder_host, config.forwarder_port] = other_port
+    # one problem for each fix is enough
+    problems = {found.fix: found for place, fix in reversed(fixes.items()) if (found := bind_error(*place, fix))}
+    yield from problems.values() or [ok("no other program uses the cluster's ports")]
+
+
+def bind_error(address: str, port: int, fix: str) -> Result | None:
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((address, port))
+        except OSError as cause:
+            where = f"{bracketed(address)}:{port}"
+            if cause.errno == errno.EADDRINUSE:
+                return fatal(f"{where} is in use{by_whom(address, port)}", fix)
+            if cause.errno == errno.EADDRNOTAVAIL:
+                fix = "name one of this host's addresses with --node-ip, or use --node-ip auto"
+                return fatal(f"{address} is not an address of this host", fix)
+            return fatal(f"{where} cannot be opened: {cause.strerror}", fix)
+    return None
+
+
+def node_ports(config: Config, _host: Host) -> Iterator[Result]:
+    first, last = config.node_ports
+    vital = (SSH_PORT, config.port, config.port + 1, AgentConfig.port)
+    if inside := [str(port) for port in vital if first <= port <= last]:
+        yield warning(
+            f"a Service could take over this host's port {', '.join(inside)}, which is in the NodePort range",
+            "choose another --service-node-port-range",
+        )
+
+
+def tunnel(config: Config, _host: Host) -> Iterator[Result]:
+    if config.cri is not None or links("show", TUNNEL):
+        return
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        try:
+            probe.bind((config.node_ip, VXLAN_PORT))
+        except OSError as cause:
+            if cause.errno == errno.EADDRINUSE:
+                yield warning(
+                    f"UDP port {VXLAN_PORT} is in use, so tunnels to other nodes may fail",
+                    f"remove what `ip -d link show type vxlan` or `ss -ulpn sport {VXLAN_PORT}` shows",
+                )
+
+
+def by_whom(address: str, port: int) -> str:
+    """` by NAME (pid N)`, if it can be found out."""
+    inodes = listeners(address, port)
+    for entry in os.listdir("/proc"):
+        if not entry.isdigit():
+            continue
+        try:
+            if any(os.readlink(f"/proc/{entry}/fd/{fd}") in inodes for fd in os.listdir(f"/proc/{entry}/fd")):
+                return f" by {program(entry)} (pid {entry})"
+        except OSError:
+            continue
+    return ""
+
+
+def program(pid: str) -> str:
+    """The name of a process; for a script, the script and its first argument: `knarr server`. Raises OSError."""
+    with open(f"/proc/{pid}/cmdline") as file:
+        words = file.read().split("\0")[:-1]
+    if len(words) > 1 and os.path.basename(words[0]).startswith("python") and not words[1].startswith("-"):
+        return " ".join([os.path.basename(words[1]), *words[2:3]])
+    with open(f"/proc/{pid}/comm") as file:
+        return file.read().strip()
+
+
+def listeners(address: str, port: int) -> set[str]:
+    """`socket:[INODE]` of the listener on this port, at this address or at all addresses. Source: proc_net_tcp:
+    addresses are hexadecimal 32-bit words in the machine's byte order."""
+    packed = ipaddress.ip_address(address).packed
+    words = "".join(
+        packed[at : at + 4][:: 1 if sys.byteorder == "big" else -1].hex() for at in range(0, len(packed), 4)
+    )
+    inodes = set()
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        try:
+            with open(table) as file:
+                rows = [line.split() for line in file.readlines()[1:]]
+        except OSError:
+            continue
+        for fields in rows:
+            local, _, number = fields[1].rpartition(":")
+            # 0A: TCP_LISTEN. An IPv6 socket contains a mapped IPv4 address at its end.
+            if (
+                fields[3] == "0A"
+                and int(number, 16) == port
+                and (not local.strip("0") or local.endswith(words.upper()))
+            ):
+                inodes.add(f"socket:[{fields[9]}]")
+    return inodes

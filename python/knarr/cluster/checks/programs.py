@@ -1,0 +1,116 @@
+"""Checks of what must be installed: the container runtime, programs, CNI plugins and libnftables.
+
+The runtimes' clients are slow to import, so only the checks that use them do.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from knarr.agent import AgentConfig, AgentError
+from knarr.agent.paths import cni_bin_dir
+from knarr.cluster.checks.host import Host
+from knarr.cluster.checks.result import Result, error, fatal, ok, warning
+from knarr.cluster.config import Config
+from knarr.network import nft
+
+DOCKER_SECONDS = 3.0
+
+
+def runtime(config: Config, host: Host) -> Iterator[Result]:
+    if config.docker_endpoint is not None:
+        yield docker(config.docker_endpoint, host)
+    elif config.cri is None:
+        for name in ("containerd", "runc"):
+            path = shutil.which(name)
+            yield ok(path) if path else fatal(f"{name} is not installed", host.install_command(name))
+    elif Path(config.cri.removeprefix("unix://")).is_socket():
+        yield ok(config.cri)
+    else:
+        # Not fatal: at boot, the agent waits for a runtime that starts later.
+        hint = "start it, or omit --cri to use a containerd that knarr starts"
+        yield error(f"no container runtime listens on {config.cri}", hint)
+
+
+def docker(endpoint: str, host: Host) -> Result:
+    import asyncio
+
+    from knarr.agent.docker import answering
+
+    try:
+        asyncio.run(answering(endpoint, seconds=DOCKER_SECONDS))
+    except AgentError as cause:
+        install = f"{host.install_command('docker.io')} and start it, or omit --runtime docker"
+        return error(cause.message, cause.hint if shutil.which("dockerd") else install)
+    return ok("Docker Engine responds")
+
+
+def cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
+    import asyncio
+
+    has_systemd = host.path("/run/systemd/system").is_dir()
+    if config.cri is None and config.docker_endpoint is None:
+        yield ok(f"knarr starts containerd with {'systemd' if has_systemd else 'cgroupfs'}")
+    elif (driver := asyncio.run(reported_driver(config))) == "systemd" and not has_systemd:
+        setting = "SystemdCgroup = false" if config.cri else "--exec-opt native.cgroupdriver=cgroupfs"
+        yield error("the runtime uses the systemd driver, but systemd is not running", f"restart it with {setting}")
+    else:
+        yield ok(f"the runtime uses {driver}, and knarr follows it")
+
+
+async def reported_driver(config: Config) -> str:
+    """Raises OSError."""
+    from knarr.agent.runtime import RuntimeCallError
+    from knarr.agent.runtime.cri import CriRuntime
+    from knarr.agent.runtime.docker.engine import Engine
+
+    try:
+        async with AsyncExitStack() as stack:
+            if config.cri:
+                client = CriRuntime(config.cri)
+                stack.push_async_callback(client.close)
+                return (await client.info()).cgroup_driver
+            engine = Engine(config.docker or "")
+            stack.push_async_callback(engine.close)
+            return str((await engine.call("GET", "/info"))["CgroupDriver"])
+    except RuntimeCallError as cause:
+        raise OSError(str(cause)) from None
+
+
+def tools(config: Config, host: Host) -> Iterator[Result]:
+    needed = [("ip", "iproute2", fatal)]
+    if config.cri is None:
+        needed += [("bridge", "iproute2", error), ("iptables", "iptables", warning)]
+    for name, package, severity in needed:
+        path = shutil.which(name)
+        yield ok(path) if path else severity(f"{name} is not installed", host.install_command(package))
+
+
+def cni(config: Config, host: Host) -> Iterator[Result]:
+    if config.cri is not None:
+        return
+    try:
+        yield ok(f"plugins in {cni_bin_dir((config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs)}")
+    except AgentError as cause:
+        install = host.install_command("containernetworking-plugins")
+        yield fatal(cause.message, "correct --cni-bin-dir" if config.cni_bin_dir else install)
+
+
+def nftables(_config: Config, host: Host) -> Iterator[Result]:
+    try:
+        nft.Nft().close()
+    except nft.NftError as cause:
+        yield error(str(cause), host.install_command("libnftables1"))
+        return
+    try:
+        nft.probe()
+    except nft.NftError as cause:
+        yield error(
+            f"nftables rejects the rules for Services: {str(cause).splitlines()[0]}",
+            f"install nftables {nft.VERSION_MIN} or newer; if `nft --version` shows that: {host.modules_command()}",
+        )
+    else:
+        yield ok("libnftables and the kernel accept the rules for Services")
