@@ -62,17 +62,17 @@ def test_the_readme_begins_with_the_two_commands() -> None:
     assert [line for line in lines if line] == ["sh deploy/up.sh", "sh tests/run.sh"]
 
 
-def test_the_readme_names_every_verb_and_flag() -> None:
+def test_the_readme_names_every_verb_and_every_flag_is_documented() -> None:
     from knarr.cli.root import Verbs
 
     text = (ROOT / "README.md").read_text()
+    flags = text + (ROOT / "docs" / "configuration.md").read_text()
     context = click.Context(click.Group())
     for verb in Verbs().list_commands(context):
         assert f"`knarr {verb}`" in text, f"README.md does not name `knarr {verb}`"
         command = importlib.import_module(f"knarr.cli.verbs.{verb}").command
         for option in command.params:
-            flag = option.opts[-1] if option.opts[-1].startswith("--") else option.opts[0]
-            assert flag in text or any(opt in text for opt in option.opts), f"README.md does not name {flag} of {verb}"
+            assert any(flag in flags for flag in option.opts), f"{option.opts[-1]} of {verb} is not documented"
 
 
 def test_the_readme_names_every_kind() -> None:

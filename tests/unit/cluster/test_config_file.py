@@ -1,0 +1,177 @@
+"""Goal: a host starts with the settings that its flags, file and last start give, and every mistake in the file is
+located. Method: a start is `configure` and `save`; no process runs."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from knarr.agent.pressure import THRESHOLDS
+from knarr.cluster import address, config_file, masters, node_settings, startup
+from knarr.cluster.config import Config, load, resolved
+from knarr.cluster.prepare import forget_previous_address
+from knarr.cluster.refusal import Refusal
+
+
+class Machine:
+    def __init__(self, directory: Path) -> None:
+        self.data_dir = str(directory / "data")
+        self.file = directory / "config.yaml"
+        self.address = "192.168.1.10"
+        self.warnings: list[str] = []
+
+    def start(self, text: str | None = None, path: Path | None = None, **flags: Any) -> Config:
+        if text is not None:
+            (path or self.file).write_text(text)
+        self.warnings.clear()
+        request = startup.requested(self.data_dir, str(path) if path else None, flags, self.warnings.append)
+        config = startup.configure(request, self.warnings.append)
+        forget_previous_address(config)
+        config.save()
+        return config
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    made = Machine(tmp_path)
+    monkeypatch.setattr(config_file, "DEFAULT_PATH", str(made.file))
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(address, "source_address", lambda _host: made.address)
+    monkeypatch.setattr(address, "is_local", lambda text: text == made.address)
+    return made
+
+
+def test_the_documented_example_is_read(machine: Machine) -> None:
+    page = (Path(__file__).parents[3] / "docs" / "configuration.md").read_text()
+    config = machine.start(re.findall(r"```yaml\n(.*?)```", page, re.S)[0])
+    assert (config.max_pods, config.pod_max_pids, config.node_ports) == (200, 4096, (20000, 22767))
+    assert node_settings.reserved(config.system_reserved) == {"cpu": "500m", "memory": "512Mi"}
+    assert node_settings.thresholds(config.eviction_hard) == {"memory.available": "500Mi", "nodefs.available": "10%"}
+    assert load(machine.data_dir) == config
+
+
+def test_the_accepted_signals_are_those_that_the_agent_measures() -> None:
+    assert set(node_settings.SIGNALS) == set(THRESHOLDS)
+
+
+@pytest.mark.parametrize(
+    ("text", "field", "value"),
+    [
+        ("# nothing\n---\n", "max_pods", 110),
+        ("\ufeffmax-pods: '0'\r\n", "max_pods", 0),
+        ("node-name: 007", "node_name", "007"),
+        ("labels: {gpu: no, v: 1.10, empty: }", "labels", ("gpu=no", "v=1.10", "empty=")),
+        ("labels: a=b, c=d", "labels", ("a=b", "c=d")),
+        ("tls-san:\n# - a.example", "tls_san", ()),
+        ("cluster-domain: Corp.Example.", "cluster_domain", "corp.example"),
+        ('{"control-plane-only": true}', "control_plane_only", True),
+    ],
+)
+def test_values_are_read_as_written(machine: Machine, text: str, field: str, value: object) -> None:
+    assert getattr(machine.start(text), field) == value
+
+
+def test_relative_paths_start_at_the_file(machine: Machine) -> None:
+    assert machine.start("resolv-conf: dns.conf").resolv_conf == str(machine.file.with_name("dns.conf"))
+
+
+@pytest.mark.parametrize(
+    ("line", "message"),
+    [
+        ("maxPods: 5", "nearest valid key is max-pods"),
+        ("node-label: [a=b]", "nearest valid key is labels"),
+        ("port: 7000", "port is already set in line 1"),
+        ("detach: true", "cannot be set in a file"),
+        ("max-pods: true", "must be a whole number"),
+        ("max-pods: [5]", "must be a single value"),
+        ("max-pods: -5", "is not a number of pods"),
+        ("max-pods:", "has no value"),
+        ("max-pods 5\nruntime: cri", "could not find expected ':'"),
+        ("\tmax-pods: 5", "indent with spaces"),
+        ("node-name: !env name", "unsupported tag"),
+        ("labels: {a: b, a: c}", "names a twice"),
+        ("labels: &a [*a]", "must be a single value"),
+        ("taints: {a: b}", "must be a list"),
+        ("control-plane-only: maybe", "true or false"),
+        ("pod-routing: wireguard", "auto, vxlan"),
+        ("pod-max-pids: 5000000", "out of range"),
+        ("system-reserved: memory=500m", "not a valid amount"),
+        ("system-reserved: memory=1e999999999", "not a valid amount"),
+        ("system-reserved: gpu=1", "cpu, memory"),
+        ("eviction-hard: memory.available<120%", "not a valid amount"),
+        ("service-node-port-range: 9-8", "not a port range"),
+        ("cluster-domain: a_b", "not a DNS domain"),
+        ("service-cidr: 10.244.0.0/20", "overlap"),
+        ("server: https://192.168.1.2", "knarr join"),
+    ],
+)
+def test_a_mistake_is_reported_with_file_and_line(machine: Machine, line: str, message: str) -> None:
+    with pytest.raises(Refusal) as raised:
+        machine.start(f"port: 6443\n{line}\n")
+    assert raised.value.message.startswith(f"{machine.file}, line 2: ") and message in raised.value.text()
+
+
+def test_a_flag_overrides_the_file_until_that_key_is_edited(machine: Machine) -> None:
+    assert machine.start("max-pods: 10", max_pods=20).max_pods == 20
+    assert machine.start().max_pods == machine.start("max-pods: 10\npod-max-pids: 99").max_pods == 20
+    assert machine.warnings == [f"warning: an earlier --max-pods still overrides {machine.file}, line 1"]
+    assert machine.start("max-pods: 30").max_pods == 30
+    assert machine.start("max-pods: 10").max_pods == 10
+
+
+def test_a_removed_key_gets_its_default_unless_data_depends_on_it(machine: Machine) -> None:
+    machine.start("max-pods: 10\nnode-name: kept", pod_max_pids=99, labels=("a=b",))
+    config = machine.start("labels: []")
+    assert (config.max_pods, config.node_name, config.pod_max_pids, config.labels) == (110, "kept", 99, ())
+    assert machine.warnings == ["warning: node-name is no longer in the file, but stays kept"]
+
+
+def test_a_named_file_is_read_again_and_its_loss_is_survived(machine: Machine, tmp_path: Path) -> None:
+    named = tmp_path / "named.yaml"
+    machine.start("max-pods: 10", named)
+    named.write_text("max-pods: 11")
+    assert machine.start("max-pods: 12").max_pods == 11
+    named.unlink()
+    assert machine.start().max_pods == 11 and "is gone" in machine.warnings[0]
+    with pytest.raises(Refusal, match="cannot be read"):
+        machine.start(path=named)
+    assert machine.start(path=Path(os.devnull)).max_pods == 110
+
+
+def test_other_commands_find_the_data_directory_despite_other_mistakes(machine: Machine) -> None:
+    assert machine.start("data-dir: data\nmax-pods: 10").primary
+    machine.file.write_text("data-dir: data\nmax-pods: many\nnonsense: 1")
+    assert load(None).max_pods == 10
+    machine.file.write_text("datadir: data")
+    with pytest.raises(Refusal, match="unknown key"):
+        resolved(None)
+
+
+def test_the_default_file_of_another_cluster_is_not_used(machine: Machine) -> None:
+    assert machine.start("data-dir: other\nmax-pods: 10").max_pods == 110
+
+
+def test_a_detected_address_follows_the_host_but_not_to_loopback(machine: Machine) -> None:
+    for machine.address in ("192.168.1.10", "192.168.1.11", "192.168.1.12"):
+        config = machine.start()
+        assert masters.remember(config, [f"{config.node_ip}:6443"]) == [f"{machine.address}:6443"]
+    machine.address = "127.0.0.1"
+    with pytest.raises(Refusal, match="no other one was found"):
+        machine.start()
+
+
+def test_a_given_address_stays_until_detection_is_requested(machine: Machine) -> None:
+    machine.start(node_ip=machine.address)
+    machine.address = "192.168.1.11"
+    assert machine.start().node_ip == "192.168.1.10"
+    assert machine.start(node_ip="auto").node_ip == "192.168.1.11"
+
+
+def test_one_of_several_masters_does_not_change_its_address(machine: Machine) -> None:
+    masters.remember(machine.start(), ["192.168.1.20:6443"])
+    machine.address = "192.168.1.11"
+    with pytest.raises(Refusal, match="the other masters"):
+        machine.start()
