@@ -28,5 +28,5 @@ download_rust() {
     url=${RUSTUP_UPDATE_ROOT:-https://static.rust-lang.org/rustup}/dist/$(uname -m)-unknown-linux-gnu/rustup-init
     mkdir -p "$1" && download "$url" "$1/rustup-init" && chmod +x "$1/rustup-init" &&
         CARGO_HOME=$1 RUSTUP_INIT_SKIP_PATH_CHECK=yes "$1/rustup-init" -y --no-modify-path \
-            --default-toolchain "$RUST_MINIMUM" --profile minimal --component clippy,rustfmt
+            --default-toolchain "$RUST_MINIMUM" --profile minimal --component clippy,rustfmt >/dev/null # its advice on PATH does not apply
 }

@@ -3,11 +3,10 @@
 PREFIX=/usr/lib/knarr
 
 postinst() {
-    [ "$1" = configure ] || return 0
     # Users other than root cannot write bytecode here, and would compile it on every start.
     $PREFIX/bin/python -I -m compileall -q -j 0 $PREFIX/site-packages
     reload_units
-    [ -z "${2:-}" ] || restart_upgraded $PREFIX
+    [ "$1" != configure ] || [ -z "${2:-}" ] || restart_upgraded $PREFIX
 }
 
 prerm() {

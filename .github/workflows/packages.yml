@@ -1,0 +1,45 @@
+name: Packages
+
+on:
+  push:
+    tags: ["v*"]
+  pull_request:
+    paths: [.github/workflows/packages.yml, deploy/**, pyproject.toml, tests/packages.sh, tests/packages/**]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+      - run: sh deploy/package.sh
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages
+          path: dist
+          if-no-files-found: error
+
+  test:
+    needs: build
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, stages: pythons install }
+          - { runner: ubuntu-24.04, stages: source }
+          - { runner: ubuntu-24.04-arm, stages: pythons install }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages
+          path: dist
+      - run: sudo sh tests/packages.sh ${{ matrix.stages }}
