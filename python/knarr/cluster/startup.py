@@ -88,7 +88,10 @@ def configure(request: Requested, say: Say) -> Config:
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
             return config
-    before = load(request.data_dir)
+        before = load(request.data_dir)
+        if not config.master and config.node_name != before.node_name:
+            message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
+            raise Refusal(message, "run `knarr leave`, then join again")
     for name in settings.kept_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
             say(f"warning: {flag_of(name)[2:]} is no longer in the file, but stays {getattr(config, name)}")

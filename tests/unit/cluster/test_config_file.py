@@ -129,6 +129,13 @@ def test_a_removed_key_gets_its_default_unless_data_depends_on_it(machine: Machi
     assert machine.warnings == ["warning: node-name is no longer in the file, but stays kept"]
 
 
+def test_a_joined_node_keeps_its_name_and_the_clusters_settings(machine: Machine) -> None:
+    machine.start("node-name: a\npod-routing: vxlan", role="node", join="192.168.1.2:6443")
+    assert machine.start("node-name: a").pod_routing == "vxlan"
+    with pytest.raises(Refusal, match="line 1: node-name cannot change"):
+        machine.start("node-name: b")
+
+
 def test_a_named_file_is_read_again_and_its_loss_is_survived(machine: Machine, tmp_path: Path) -> None:
     named = tmp_path / "named.yaml"
     machine.start("max-pods: 10", named)

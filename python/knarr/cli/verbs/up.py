@@ -9,6 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import settle
+from knarr.cluster.supervisor import supervisor_of
 
 
 @click.command()
@@ -26,7 +27,7 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
     To start an existing cluster again, you need no flags.
     """
     config = options.start_config(data_dir, given)
-    if take_over and lifecycle.supervisor_of(config) is not None:
+    if take_over and supervisor_of(config) is not None:
         # The file may differ from the running settings. That must not make the unit fail.
         running = settle(data_dir, given)
         if pending := running.differing_flags(config):
