@@ -167,7 +167,8 @@ class Cgroups:
                     _write(group / name, (group.parent / name).read_text().strip())
 
     def remove(self, path: str, kill: bool = False) -> None:
-        """Remove the group and those inside. kill: end what still runs in it (a process that left its container)."""
+        """Remove the group and those inside. kill: end what still runs in it (a process that left its container).
+        Raises OSError if systemd cannot stop a slice."""
         folders = [folder for _, folder in self._folders(path)]
         groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
         if groups and kill and path.endswith(slices.SUFFIX):

@@ -31,6 +31,10 @@ async def test_hollow_pods_become_ready_and_go(
             node.api.delete("pods", f"p{n}")
         await asyncio.gather(*(node.until_gone(f"p{n}") for n in range(20)))
         assert node.agent is not None
+        for _ in range(1500):  # a worker deletes its pod's object before the sandbox
+            if not node.agent.workers:
+                break
+            await asyncio.sleep(0.02)
         assert await node.agent.runtime.sandboxes() == []
     assert "could not rotate a log" not in caplog.text, "there are none"
 
