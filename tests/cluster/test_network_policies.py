@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from clusters import eventually
+from clusters import eventually, run
 
 from tests.cluster.hosts import HostCluster
 
@@ -84,6 +84,15 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
     assert "10.96.0.1" in real.ok(
         "exec", "-n", "inside", "friend", "--", "nslookup", "kubernetes.default.svc.cluster.local"
     )
+
+    early = pod("early", f"timeout 1 wget -q -O - http://{server}:8080/ || echo blocked; exec sleep 1000")
+    policy("early", podSelector={"matchLabels": {"app": "early"}}, policyTypes=["Egress"])
+    policy("open", podSelector=only_server, ingress=[{}])
+    assert eventually(lambda: reaches(real, "stranger", server))
+    create(real, "inside", early)
+    first = eventually(lambda: real.kubectl("logs", "-n", "inside", "early").out, 60)
+    assert "hello" not in first, "a new pod is isolated from its first packet"
+    assert server in run(*real.prefix, "nft", "list", "set", "bridge", "knarr-policies", "addresses").out
 
     real.ok("delete", "networkpolicies", "--all", "-n", "inside")
     assert eventually(lambda: who_reaches(real, server) == set(CLIENTS))

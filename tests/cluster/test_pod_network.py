@@ -108,6 +108,7 @@ def network(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[
         for name in NODES:
             container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", SCRIPT]}
             container["readinessProbe"] = {"httpGet": {"path": "/large", "port": 8080}, "periodSeconds": 1}
+            container["ports"] = [{"containerPort": 8080, "hostPort": 8088}]
             spec = {"nodeName": name, "containers": [container], "terminationGracePeriodSeconds": 0}
             metadata = {"name": name, "labels": {"app": "who", "on": name}}
             pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
@@ -255,6 +256,37 @@ def test_pods_on_two_hosts_are_nearly_as_fast_as_the_hosts(network: Network) -> 
     hosts, pods = (rate * 8 / 1e9 for rate in best.values())
     print(f"TCP between two hosts: {hosts:.1f} Gbit/s, between their pods: {pods:.1f}")
     assert pods >= 0.75 * hosts, f"{pods:.1f} of {hosts:.1f} Gbit/s"
+
+
+def test_the_network_recovers_from_a_flush_and_a_firewall_that_denies(network: Network) -> None:
+    expose(network, "again", "next")
+    host, address = network.hosts["next"], network.addresses["next"]
+    damage = """
+        nft flush ruleset; ip route flush proto 107; ip link delete knarr0; ip link delete knarr-dns
+        sysctl -w net.ipv4.ip_forward=0 net.bridge.bridge-nf-call-iptables=0
+        """
+    firewall = """
+        iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -i eth0 -j ACCEPT
+        iptables -P INPUT DROP; iptables -P FORWARD DROP
+        """
+    try:
+        for each, script in ((host, damage + firewall), (network.cluster, firewall)):
+            done = run(*each.prefix, "sh", "-ec", script)
+            assert done.code == 0, done.err
+        for node in NODES:
+            eventually(lambda n=node: network.fetch(n, "http://again/cgi-bin/who").startswith("next "), 60)
+        eventually(lambda: network.fetch_from(network.outside, f"http://{address}:8088/cgi-bin/who"))
+        far = f"http://{network.addresses['far']}:8088/cgi-bin/who"
+        eventually(lambda: network.fetch("next", far) == f"far {address}")  # masqueraded
+
+        def connects(target: str, port: str) -> bool:
+            return network.cluster.kubectl("exec", "near", "--", "nc", "-w", "1", target, port, "-e", "true").code == 0
+
+        eventually(lambda: connects("kubernetes", "443"))
+        assert not connects(network.addresses["near"], "10250"), "the host's other ports stay closed"
+    finally:
+        for each in (host, network.cluster):
+            run(*each.prefix, "sh", "-c", "iptables -P INPUT ACCEPT; iptables -P FORWARD ACCEPT")
 
 
 def addresses_of(namespace: str) -> list[dict[str, Any]]:
