@@ -6,7 +6,7 @@ sockets or TLS.
 | /healthz, /pods, /stats/summary | Whole |
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes | Whole, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
-| /volumes/NAME/remove | Whole: removes the folder of a `local-path` volume (POST) |
+| /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol
 
+from knarr.client import ApiError
 from knarr.kits import tree
 
 from . import figures
@@ -35,6 +36,8 @@ from .podspec import NodeFacts, cgroup, every_container
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 
 Query = Mapping[str, Sequence[str]]
+RELEASED = "released.knarr.dev/"
+"""Followed by a volume's name: the annotation of the Node by which the provisioner permits its removal."""
 WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 """What is said in place of a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
@@ -140,11 +143,18 @@ class Handlers:
         return _text(404, "404 page not found\n")
 
     async def _remove_volume(self, name: str) -> Whole:
-        """Nobody uses it any more: the PersistentVolume has been released."""
+        """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""
         folder = self._volumes_dir / name
         if folder.parent != self._volumes_dir or name in (".", ".."):
             raise ValueError(f"not a volume name: {name}")
-        await asyncio.to_thread(tree.remove, folder)
+        try:
+            if folder.exists():
+                metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
+                if RELEASED + name not in (metadata.get("annotations") or {}):
+                    return _text(403, f"volume {name} has not been released")
+                await asyncio.to_thread(tree.remove, folder)
+        except (ApiError, OSError) as error:
+            return _text(500, f"cannot remove volume {name}: {error}")
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 
     def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:

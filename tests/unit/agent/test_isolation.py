@@ -5,12 +5,14 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from knarr.agent.containers import ContainerStarter
 from knarr.agent.env import ConfigError
 from knarr.agent.isolation import RECURSIVE_MOUNTS, Support, enforce
 from knarr.agent.podspec import NodeFacts, container_spec
-from knarr.agent.runtime import Image, Mount
+from knarr.agent.runtime import ContainerSpec, Image, Mount, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.cri import container_config
 from knarr.agent.security import APPARMOR_ANNOTATION
 
@@ -75,3 +77,12 @@ def test_the_most_specific_apparmor_profile_is_used(own: Any, annotation: str, e
 def test_a_group_alone_runs_as_root_if_the_image_has_no_user() -> None:
     sent = request(NOTHING, {"runAsGroup": 3000}).linux.security_context
     assert sent.HasField("run_as_user") and (sent.run_as_user.value, sent.run_as_group.value) == (0, 3000)
+
+
+async def test_a_name_conflict_removes_only_the_pods_own_container() -> None:
+    runtime = AsyncMock()
+    runtime.create_container.side_effect = [RuntimeCallError('name "c" is reserved for "foreign"'), "new"]
+    runtime.containers.return_value = [Mock(id="previous", attempt=0), Mock(id="lost", attempt=1)]
+    starter = ContainerStarter(runtime, Mock(), Mock())
+    assert await starter._create("s", ContainerSpec("c", 1, "i"), SandboxSpec("p", "n", "u", 0)) == "new"
+    runtime.remove_container.assert_awaited_once_with("lost")

@@ -6,6 +6,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.podspec import NodeFacts
@@ -82,14 +83,16 @@ async def test_the_newest_pod_of_a_name_is_meant(tmp_path: Path, order: tuple[in
     assert isinstance(answer, Whole) and "is waiting to start" in answer.body.decode()
 
 
-async def test_only_volumes_of_its_own_are_removed(tmp_path: Path) -> None:
+async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> None:
     nothing = cast(Any, None)
     handlers = Handlers(nothing, nothing, lambda: [], nothing, nothing, tmp_path / "volumes")
     folder = tmp_path / "volumes" / "pvc-1"
     folder.mkdir(parents=True)
     (folder / "file").write_text("x")
     (tmp_path / "other").mkdir()
-    for name, code in (("..", 400), ("pvc-1", 200), ("pvc-1", 200)):
+    (tmp_path / "volumes" / "pvc-2").mkdir()
+    handlers.read_node = AsyncMock(return_value={"metadata": {"annotations": {"released.knarr.dev/pvc-1": "true"}}})
+    for name, code in (("..", 400), ("pvc-2", 403), ("pvc-1", 200), ("pvc-1", 200)):
         answer = await handlers.handle("POST", f"/volumes/{name}/remove", {})
         assert isinstance(answer, Whole) and answer.code == code, name
-    assert not folder.exists() and (tmp_path / "other").exists()
+    assert not folder.exists() and (tmp_path / "other").exists() and folder.with_name("pvc-2").exists()

@@ -14,11 +14,13 @@ import subprocess
 import threading
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.agent.env import Sources
+from knarr.agent.env import ConfigError, Sources
+from knarr.agent.objects import volume_of
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import File
@@ -411,3 +413,18 @@ async def test_teardown_waits_for_work_whose_caller_was_cancelled(tmp_path: Path
     proceed.set()
     await removal
     assert not done and not (tmp_path / "u").exists()
+
+
+def test_an_empty_variable_in_a_subpath_does_not_mount_the_whole_volume(tmp_path: Path) -> None:
+    volumes, _ = setup(context(tmp_path, SOURCES, {"name": "e", "emptyDir": {}}))
+    mount = {"name": "e", "mountPath": "/e", "subPathExpr": "$(TENANT)"}
+    with pytest.raises(ConfigError, match="missing value for TENANT"):
+        volumes.container_mounts({"name": "c", "env": [{"name": "TENANT"}], "volumeMounts": [mount]}, SOURCES)
+
+
+async def test_an_ephemeral_volume_rejects_a_claim_of_another_owner(tmp_path: Path) -> None:
+    pod, client = context(tmp_path, SOURCES, {"name": "v", "ephemeral": {}}).pod, AsyncMock()
+    owners = [{"uid": "other", "controller": True}]
+    client.get.return_value = {"metadata": {"ownerReferences": owners}, "status": {"phase": "Bound"}}
+    with pytest.raises(VolumeError, match="pod is not owner"):
+        await volume_of(client, pod, "p-v")
