@@ -35,8 +35,11 @@ class Revision(NamedTuple):
 
     @property
     def template(self) -> dict[str, Any]:
-        held = ((self.data or {}).get("spec") or {}).get("template") or {}
-        return {key: value for key, value in held.items() if key != "$patch"}
+        """Empty if there is none: the API does not validate a revision's data."""
+        match self.data:
+            case {"spec": {"template": {"spec": dict()} as held}}:
+                return {key: value for key, value in held.items() if key != "$patch"}
+        return {}
 
 
 class Set(Protocol):

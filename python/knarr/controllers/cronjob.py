@@ -86,7 +86,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     status = cronjob.status or {}
     jobs = views[Child].controlled_by(cronjob.uid)
     instant = int(now.timestamp())
-    work = _Work(plan, cronjob, jobs, instant, cronjob.spec or {}, status, list(status.get("active") or ()))
+    active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
+    work = _Work(plan, cronjob, jobs, instant, cronjob.spec or {}, status, active)
     _take_in(work)
     _clean_up(work)
     if cronjob.deleted is None:

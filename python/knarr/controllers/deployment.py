@@ -17,6 +17,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from knarr.client.protocol import Object
+from knarr.controllers._annotations import number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HASH, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -136,8 +137,8 @@ def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str,
 def _resized(work: _Work) -> bool:
     """Whether the number of replicas has changed since the active sets were sized."""
     for row in work.sets:
-        desired = row.annotation(DESIRED)
-        if row.replicas > 0 and desired.isdigit() and int(desired) != work.deployment.replicas:
+        desired = number(row.annotation(DESIRED), work.deployment.replicas)
+        if row.replicas > 0 and desired != work.deployment.replicas:
             return True
     return False
 
@@ -145,7 +146,7 @@ def _resized(work: _Work) -> bool:
 def _ensure_new(work: _Work, *, create: bool) -> bool:
     """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
     deployment, new = work.deployment, work.new
-    revision = max((rollout.number(row.annotation(REVISION)) for row in work.old), default=0) + 1
+    revision = max((number(row.annotation(REVISION)) for row in work.old), default=0) + 1
     if new is None:
         if create:
             _create(work, revision)

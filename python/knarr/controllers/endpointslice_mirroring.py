@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from datetime import datetime
-from ipaddress import ip_address
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
@@ -20,6 +19,7 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import ENDPOINT_SLICES, ENDPOINTS, SERVICES, controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel
+from knarr.network.values import parse_address
 
 MANAGER: Final = "endpointslicemirroring-controller.k8s.io"
 _SERVICE: Final = "kubernetes.io/service-name"
@@ -123,7 +123,7 @@ def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
         ports.sort(key=lambda port: json.dumps(port, sort_keys=True))
         for field, ready in (("addresses", True), ("notReadyAddresses", False)):
             for address in subset.get(field) or []:
-                ip = ip_address(address["ip"])
+                ip = parse_address(address["ip"])
                 family = f"IPv{ip.version}"
                 group = groups.setdefault(f"{family} {json.dumps(ports, sort_keys=True)}", _Group(family, ports, {}))
                 if len(group.endpoints) >= _MAX and str(ip) not in group.endpoints:

@@ -217,7 +217,7 @@ def _scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
     target = _KNOWN.get((group, wanted["kind"]))
     if target is None:
         (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
-        listed = [] if isinstance(served, ApiError) else served["resources"]
+        listed = [] if isinstance(served, ApiError) else served.get("resources") or []
         plural = next((one["name"] for one in listed if one["kind"] == wanted["kind"] and "/" not in one["name"]), None)
         if plural is None:
             raise Refused("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')

@@ -114,7 +114,7 @@ def _ending(count: Count, plan: Plan) -> Ending | None:
     if deadline is not None and not spec.get("suspend"):
         # A resumed Job starts its deadline again.
         started = None if count.job.is_true("Suspended") else parse_time(count.status.get("startTime"))
-        left = ((started or count.now) + timedelta(seconds=deadline) - count.now).total_seconds()
+        left = deadline - (count.now - (started or count.now)).total_seconds()
         if left <= 0:
             return Ending(False, "DeadlineExceeded", "Job was active longer than specified deadline")
         _look_again(plan, left)

@@ -10,6 +10,7 @@ Source for events and for which nodes count: k8s.io/cloud-provider `controllers/
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -18,6 +19,7 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, SERVICES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
+from knarr.network.values import parse_address
 
 _EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _SERVICE: Final = "kubernetes.io/service-name"
@@ -68,7 +70,11 @@ class Node(NamedTuple):
     @property
     def address(self) -> str:
         """The address for external clients."""
-        found = {each["type"]: each["address"] for each in reversed(self.addresses or [])}
+        found = {}
+        for each in reversed(self.addresses or []):
+            # The API accepts any text here, but would reject the status of every Service that repeats it.
+            with suppress(ValueError):
+                found[each["type"]] = str(parse_address(each["address"]))
         return found.get("ExternalIP") or found.get("InternalIP") or ""
 
 

@@ -118,7 +118,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     newest = _revisions.newest(views, plan, STATEFUL_SETS, found, revisions, _HASH)
     work.templates = {row.name: row.template for row in revisions} | {newest.name: found.given("template")}
     current = (found.status or {}).get("currentRevision") or ""
-    if current not in work.templates:
+    if not work.templates.get(current):
         current = newest.name
     work.kept, work.beyond = members(found, pods, current, newest.name)
     _write_status(work, current, newest)
@@ -224,7 +224,7 @@ def _shrink(work: _Work) -> bool:
 def _roll(work: _Work, update: str) -> None:
     """Delete the last pod with an old template; the next reconcile creates it again."""
     found = work.found
-    if not found.rolling:
+    if not found.rolling or len(work.kept) < found.replicas:
         return
     for member in reversed(work.kept[found.partition or 0 :]):
         pod = member.pod

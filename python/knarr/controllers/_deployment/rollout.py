@@ -10,6 +10,7 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.controllers._annotations import number
 from knarr.controllers.runtime.objects import parse_time
 
 HASH: Final = "pod-template-hash"
@@ -117,10 +118,7 @@ def max_unavailable(deployment: Deployment) -> int:
 def _scaled(value: Any, total: int, rounded: Any) -> int:
     """An IntOrString, applied to a total; a text that is not a percentage counts as 0."""
     if isinstance(value, str):
-        number = value.removesuffix("%")
-        if not value.endswith("%") or not number.isdigit():
-            return 0
-        return int(rounded(int(number) * total / 100))
+        return int(rounded(number(value[:-1]) * total / 100)) if value.endswith("%") else 0
     return int(value or 0)
 
 
@@ -142,11 +140,6 @@ def find_new(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | Non
     """The oldest ReplicaSet with the deployment's template."""
     wanted = template_key((deployment.spec or {}).get("template"))
     return next((row for row in by_age(sets) if template_key(row.template) == wanted), None)
-
-
-def number(text: str) -> int:
-    """The number in a revision annotation; 0 if it is not a number."""
-    return int(text) if text.isdigit() else 0
 
 
 def annotations_for(

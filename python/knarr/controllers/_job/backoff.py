@@ -15,6 +15,7 @@ from knarr.controllers.runtime.objects import parse_time
 
 _FIRST: Final = timedelta(seconds=10)
 _MAX: Final = timedelta(minutes=10)
+_GRACE_SECONDS_MAX: Final = 2**31  # the API accepts more than a datetime can hold
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
@@ -23,7 +24,7 @@ def ended_at(pod: Detail) -> datetime:
     unready = parse_time(pod.ready_since) if pod.ready == "False" else None
     deleted = parse_time(pod.deleted)
     if deleted is not None:
-        deleted -= timedelta(seconds=pod.grace or 0)
+        deleted -= timedelta(seconds=min(pod.grace or 0, _GRACE_SECONDS_MAX))
     return parse_time(pod.ended_at) or unready or deleted or parse_time(pod.created) or _NEVER
 
 

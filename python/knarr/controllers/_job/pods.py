@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
+from knarr.controllers import _annotations
 from knarr.controllers.runtime.objects import controller_reference, parse_time
 
 JOBS: Final = Resource("batch", "v1", "jobs", "Job")
@@ -77,7 +78,7 @@ class Pod(NamedTuple):
     @property
     def number(self) -> int:
         """Its completion index; -1 if it has none."""
-        return _number(self.completion, -1)
+        return _annotations.number(self.completion, -1)
 
 
 class Detail(NamedTuple):
@@ -112,14 +113,9 @@ class Outcome(NamedTuple):
     init_containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].initContainerStatuses"]
 
 
-def _number(text: str | None, default: int = 0) -> int:
-    """Annotations may contain anything, because anybody may write them."""
-    return int(text) if text and text.isascii() and text.isdigit() else default
-
-
 def failures(pod: Detail) -> tuple[int, int]:
     """How many pods of this index failed before it: those that count, and those that a policy ignores."""
-    return _number(pod.failures), _number(pod.ignored)
+    return _annotations.number(pod.failures), _annotations.number(pod.ignored)
 
 
 def value(pod: Detail) -> tuple[Any, ...]:

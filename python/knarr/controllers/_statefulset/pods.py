@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from itertools import islice
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
@@ -16,6 +17,7 @@ from knarr.controllers.runtime.objects import STATEFUL_SETS, controller_referenc
 REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"
 _INDEX: Final = "apps.kubernetes.io/pod-index"
+_MISSING_MAX: Final = 500  # pods created per reconcile; a set may have two billion replicas
 _MEMBER: Final = re.compile(r"(.*)-(0|[1-9][0-9]*)")
 
 
@@ -103,7 +105,8 @@ def ordinal_of(found: StatefulSet, pod: Pod) -> int | None:
 
 def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> tuple[list[Member], list[Member]]:
     """(one for each ordinal that the set should have, those beyond, highest first). current, update: revisions. The
-    partition decides which of them a missing pod gets or, without one, how many pods still have the current one."""
+    partition decides which of them a missing pod gets or, without one, how many pods still have the current one.
+    Of very many missing pods, only the first are included."""
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod)) is not None}
     kept = found.partition
     if kept is None:
@@ -118,7 +121,9 @@ def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> t
 
     wanted = range(found.start, found.start + found.replicas)
     beyond = sorted((ordinal for ordinal in by_ordinal if ordinal not in wanted), reverse=True)
-    return [member(ordinal) for ordinal in wanted], [member(ordinal) for ordinal in beyond]
+    missing = islice((ordinal for ordinal in wanted if ordinal not in by_ordinal), _MISSING_MAX)
+    within = sorted([*missing, *(ordinal for ordinal in by_ordinal if ordinal in wanted)])
+    return [member(ordinal) for ordinal in within], [member(ordinal) for ordinal in beyond]
 
 
 def identity(member: Member) -> dict[str, str]:
