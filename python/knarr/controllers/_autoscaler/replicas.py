@@ -159,9 +159,9 @@ def _starts(status: Object, usage: Usage, now: datetime) -> bool:
     if found is None or started is None or since is None:
         return True
     unready = found["status"] == "False"
-    if started + _STARTING > now:
-        return unready or usage.at < since + usage.window
-    return unready and started + _FIRST_READY > since
+    if now - started < _STARTING:
+        return unready or usage.at - since < usage.window
+    return unready and since - started < _FIRST_READY
 
 
 def requests_of(pods: Sequence[Object], resource: str, container: str) -> dict[str, int]:
