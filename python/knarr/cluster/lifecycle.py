@@ -31,9 +31,10 @@ from knarr.cluster.supervisor import (
     locked,
     read_state,
     role_of,
-    supervisor_of,
 )
+from knarr.cluster.supervisor import supervisor_of as supervisor_of
 from knarr.cluster.unit import save_proxies
+from knarr.kits import tree
 from knarr.kits.process import KILL_SECONDS_MAX, Process
 
 DOWN_SECONDS_MAX = 90.0
@@ -392,10 +393,8 @@ def delete_data(config: Config) -> None:
         if copy.exists() and ours.exists() and copy.read_bytes() == ours.read_bytes():
             copy.unlink()
     for entry in config.paths.data_dir.iterdir():
-        if entry.is_dir() and not entry.is_symlink():
-            shutil.rmtree(entry)
-        elif entry != config.paths.config:
-            entry.unlink()
+        if entry != config.paths.config:
+            tree.remove(entry)
     config.paths.config.unlink(missing_ok=True)
     if not mounted and not config.paths.data_dir.is_symlink():  # those were set up by the administrator
         directory.rmdir()
