@@ -41,7 +41,9 @@ class Follower:
     ) -> None:
         self.resource = resource
         self.synced = asyncio.Event()
+        self.attempted = asyncio.Event()  # the first list has succeeded or failed
         self.failures = 0
+        self.last_error = ""
         self._client = client
         self._view = view
         self._changed = changed
@@ -74,6 +76,9 @@ class Follower:
             self._changed()
         elif what == "synced":
             self.synced.set()
+            self.attempted.set()
         else:
             self.failures += 1
+            self.last_error = why
+            self.attempted.set()
             _log.warning("list or watch failed", extra={"resource": self.resource.group_resource, "error": why})

@@ -13,7 +13,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Final
 
-from knarr.client.errors import AlreadyExists, ApiError, NotFound
+from knarr.client.errors import AlreadyExists, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.impersonation import without_impersonation
 from knarr.client.kubeconfig import Connection
@@ -97,6 +97,6 @@ class Credentials:
             try:
                 token, seconds = await self._token(account)
                 client.set_token(token)
-            except ApiError as error:
+            except Exception as error:  # noqa: BLE001 - if this task ended, its controller would lose all access
                 _log.warning("could not renew the token", extra={"account": account, "error": str(error)})
                 seconds = _RETRY / 0.8

@@ -29,6 +29,7 @@ from knarr.controllers.runtime.lease import Election, lead
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.runner import Runner
 from knarr.controllers.runtime.sources import CatalogSources, Source
+from knarr.kits.tasks import supervise
 
 _log = logging.getLogger(__name__)
 
@@ -181,10 +182,12 @@ def _follow_all(
         for runner in collectors:
             runner.part(resource)
 
-    catalog = CatalogSources(client, sources, on_new, on_gone, lambda source: group.create_task(source.informer.run()))
+    catalog = CatalogSources(
+        client, sources, on_new, on_gone, lambda source: group.create_task(source.informer.run()), readers[0].record
+    )
     for runner in readers:
         runner.read_catalog(catalog.catalog)
-    group.create_task(catalog.run())
+    group.create_task(supervise("catalog", catalog.run))
     return catalog
 
 

@@ -1,5 +1,8 @@
 """Runs one controller. It takes a key from the queue, calls reconcile with views that do not change meanwhile, and
-executes the plan. It processes the key again only when the views have seen the plan's own writes."""
+executes the plan. It processes the key again only when the views have seen the plan's own writes.
+
+A key that fails is retried with a back-off, and its object gets a Warning Event. The other keys are not affected.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,13 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Catalog, Controller, Question, Unanswered, Views
 from knarr.controllers.runtime.metrics import Metrics
-from knarr.controllers.runtime.plan import Event, Plan, Write
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.steps import step_of
-from knarr.controllers.runtime.wakes import Every, Wakes
+from knarr.controllers.runtime.wakes import Every, Itself, Wakes
 from knarr.kits import clock
+from knarr.kits.tasks import supervise
 
 _log = logging.getLogger(__name__)
 
@@ -33,6 +37,8 @@ _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old o
 # times as long as that reconcile took. If many pods start, this causes few reconciles of their owner.
 _REST_TIMES: Final = 15
 _REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
+_REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
+_PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
 
 
 class Runner:
@@ -68,7 +74,8 @@ class Runner:
         """Let a subscription of a source fill the queue, until `leave`."""
         self._joined.append((source, subscription))
         if isinstance(wakes, Every):
-            lens = self._views[wakes.row]
+            # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
+            lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
             source.read(subscription, lambda keys: self._add([f"{row.namespace}/{row.name}" for row in lens.all()]))
         else:
             source.read(subscription, self._add)
@@ -132,8 +139,40 @@ class Runner:
             try:
                 if not self._must_wait(key):
                     await self._handle(key)
+            except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+                raise
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception
+                self._metrics.errors += 1
+                fields = {"controller": self.controller.name, "key": key, "error": str(error)}
+                _log.exception("reconcile failed", extra=fields)
+                self.queue.retry(key)
+                await self._report_failure(key, f"{type(error).__name__}: {error}")
             finally:
                 self.queue.done(key)
+
+    async def _report_failure(self, key: str, message: str) -> None:
+        if (regarding := self._object_of(key)) is not None:
+            await self.record(Event(regarding, "ReconcileFailed", message, "Warning"))
+
+    def _object_of(self, key: str) -> Object | None:
+        """A reference to the object that a key stands for; None if it is gone, or the key names no object."""
+        if self.controller.ownership:
+            rows = [(resource, lens.of_uid(key)) for resource, lens in self._views.catalog.entries.items()]
+        else:
+            namespace, _, name = key.partition("/")
+            watches = self.controller.watches
+            keyed = [watch for watch in watches if any(isinstance(wakes, Itself) for wakes in watch.wakes)] or watches
+            rows = [(watch.resource, self._sources[watch.resource].meta.get(namespace, name)) for watch in keyed]
+        return next((reference(resource, row.namespace, row.name, row.uid) for resource, row in rows if row), None)
+
+    async def record(self, event: Event) -> None:
+        """Record an Event that belongs to no plan."""
+        try:
+            self._client = self._client or await self._connected()
+        except ApiError as error:
+            _log.info("event not recorded", extra={"reason": event.reason, "error": str(error)})
+            return
+        self._record(event, {})
 
     def _must_wait(self, key: str) -> bool:
         """Whether the view has not received the writes of this key's last plan. If so, the source wakes the key
@@ -163,9 +202,6 @@ class Runner:
             asked = time.perf_counter()
             answers |= zip(plan, await self._ask(plan), strict=True)
             started += time.perf_counter() - asked
-        if plan is None:
-            self.queue.retry(key)
-            return
         if all(write.subresource == "status" for write in plan.writes):
             rest = min(max((time.perf_counter() - started) * _REST_TIMES, _REST_MIN), _REST_MAX)
             now = asyncio.get_running_loop().time()
@@ -183,11 +219,13 @@ class Runner:
         self._metrics.errors += 1
         if not isinstance(failure, Conflict):
             _log.warning("write failed", extra={"controller": self.controller.name, "key": key, "error": str(failure)})
-        self.queue.retry(key)
+        persistent = self.queue.retry(key) >= _PERSISTENT
+        if persistent and failure.code in _REJECTED and not any(write.on_failure for write in plan.writes):
+            await self._report_failure(key, failure.message)
 
-    def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...] | None:
+    def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...]:
         """Returns the controller's decision, on views that do not change meanwhile; or the requests that it needs
-        first; or None if it failed."""
+        first."""
         started = time.perf_counter()
         for view in self._read:
             view.hold()
@@ -196,11 +234,6 @@ class Runner:
             return self.controller.reconcile(views, key, clock.now())
         except Unanswered as question:
             return question.questions
-        except Exception as error:  # noqa: BLE001 - a bug in one key's reconcile must not stop the others
-            self._metrics.errors += 1
-            words = {"controller": self.controller.name, "key": key, "error": str(error)}
-            _log.exception("reconcile failed", extra=words)
-            return None
         finally:
             for view in self._read:
                 view.release()
@@ -293,7 +326,7 @@ class Runner:
         client = await self._new_client(self.controller.account)
         if self._recorder is None:
             self._recorder = Recorder(client, self.controller.source or self.controller.account)
-            self._tasks.add(asyncio.create_task(self._recorder.run()))
+            self._tasks.add(asyncio.create_task(supervise(f"{self.controller.name}-events", self._recorder.run)))
         return client
 
 

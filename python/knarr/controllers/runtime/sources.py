@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from knarr._core import View
@@ -20,6 +20,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Lens, Meta
 from knarr.controllers.runtime.objects import DEFINITIONS
+from knarr.controllers.runtime.plan import Event, reference
 
 _log = logging.getLogger(__name__)
 
@@ -27,6 +28,7 @@ _METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
 _NOT_FOLLOWED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
 _PAGE: Final = 1000
+_RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
 
 Reader = Callable[[list[str]], None]
 
@@ -74,7 +76,11 @@ class Source:
 
 class CatalogSources:
     """Maintains a `Catalog` of all resources of the server: metadata views of all, shared with the controllers that
-    read them anyway."""
+    read them anyway.
+
+    A resource that cannot be listed, for example because its conversion webhook is down, is left out until it can. The
+    catalog is incomplete meanwhile. on_unlisted: gets an Event about that for the resource's definition.
+    """
 
     def __init__(
         self,
@@ -83,6 +89,7 @@ class CatalogSources:
         on_new: Callable[[Source], None],
         on_gone: Callable[[Resource], None],
         spawn: Callable[[Source], asyncio.Task[None]],
+        on_unlisted: Callable[[Event], Awaitable[None]],
     ) -> None:
         self.catalog = Catalog()
         self._client = client
@@ -91,6 +98,7 @@ class CatalogSources:
         self._on_new = on_new
         self._on_gone = on_gone
         self._spawn = spawn
+        self._on_unlisted = on_unlisted
         self.synced = asyncio.Event()
         self._changed = asyncio.Event()
 
@@ -117,14 +125,25 @@ class CatalogSources:
                 _log.warning("discovery failed", extra={"error": str(error)})
                 await asyncio.sleep(1.0)
                 continue
-            await self._follow([(each.resource, frozenset(each.verbs)) for each in served if each.preferred])
+            unlisted = await self._follow([(each.resource, frozenset(each.verbs)) for each in served if each.preferred])
+            failures = [*failures, *unlisted.values()]
             self.catalog.failures = failures
             self.catalog.complete = not failures
             self.synced.set()
+            for resource, message in unlisted.items():
+                await self._report(resource, message)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), _DISCOVERY_PERIOD)
+                await asyncio.wait_for(self._changed.wait(), _RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD)
 
-    async def _follow(self, resources: Sequence[tuple[Resource, frozenset[str]]]) -> None:
+    async def _report(self, resource: Resource, message: str) -> None:
+        definitions = self._shared.get(DEFINITIONS)
+        row = definitions.meta.get("", resource.group_resource) if definitions else None
+        if row is not None:
+            regarding = reference(DEFINITIONS, "", row.name, row.uid)
+            await self._on_unlisted(Event(regarding, "ListFailed", message, "Warning"))
+
+    async def _follow(self, resources: Sequence[tuple[Resource, frozenset[str]]]) -> dict[Resource, str]:
+        """Update the catalog. Returns the resources that cannot be listed, each with a message."""
         entries: dict[Resource, Lens[Meta]] = {}
         unseen: list[Resource] = []
         fresh: list[Source] = []
@@ -145,8 +164,15 @@ class CatalogSources:
             entries[resource] = source.meta
         for resource in [resource for resource in self._own if resource not in entries]:
             self._own.pop(resource)[1].cancel()
-        # Before every list is complete, no object counts as missing, and no key is reported.
-        await asyncio.gather(*(source.informer.synced.wait() for source in fresh))
+        # Before every list has ended, no object counts as missing, and no key is reported.
+        await asyncio.gather(*(source.informer.attempted.wait() for source in fresh))
+        unlisted = {
+            source.resource: f"{source.resource.group_resource} cannot be listed: {source.informer.last_error}"
+            for source in fresh
+            if not source.informer.synced.is_set()
+        }
+        fresh = [source for source in fresh if source.resource not in unlisted]
+        entries = {resource: lens for resource, lens in entries.items() if resource not in unlisted}
         gone = [resource for resource in self.catalog.entries if resource not in entries]
         self.catalog.entries, self.catalog.unseen = entries, unseen
         for resource in gone:
@@ -155,3 +181,4 @@ class CatalogSources:
             self._on_new(source)
         for source in fresh:  # only when all are complete, because an owner may be of any kind
             source.dispatch()
+        return unlisted
