@@ -154,10 +154,8 @@ class Supervisor:
     def protect_containers(self, unit: systemd.Unit) -> None:
         """Keep systemd from ending containers, or their shims, before the agent has stopped the pods at shutdown."""
         try:
-            if self.config.cri or self.config.runtime == "docker":
-                unit.stop_before_containers()
-            else:
-                systemd.move_here(containerd_and_shims(self.config))
+            unit.stop_before_containers()
+            systemd.move_here(containerd_and_shims(self.config))
         except (OSError, Refusal) as cause:
             report(f"pods may not get their grace period at shutdown: {cause}")
 

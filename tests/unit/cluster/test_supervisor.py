@@ -11,6 +11,7 @@ from email.message import Message
 from pathlib import Path
 
 import pytest
+from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.cli.verbs import status
 from knarr.cluster import health, lifecycle, supervisor, systemd
 from knarr.cluster.config import Config
@@ -42,6 +43,7 @@ def test_the_agent_stops_its_pods_only_at_shutdown_and_before_the_server_ends(
     monkeypatch.setattr(systemd, "shutting_down", lambda: shutdown)
     running.stop()
     assert (tmp_path / "signals").read_text() == f"agent {signal}\ncontrollers TERM\nserver TERM\n"
+    assert supervisor.SHUTDOWN_SIGNAL == SHUTDOWN_SIGNAL
 
 
 def test_a_unit_adopts_only_the_roles_in_its_cgroup(
