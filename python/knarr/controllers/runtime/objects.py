@@ -10,6 +10,9 @@ from typing import Any, Final
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.plan import Write
 
+_EARLIEST: Final = datetime(100, 1, 1, tzinfo=UTC)
+_LATEST: Final = datetime(9900, 1, 1, tzinfo=UTC)
+
 ATTRIBUTES_CLASSES: Final = Resource(
     "storage.k8s.io", "v1", "volumeattributesclasses", "VolumeAttributesClass", namespaced=False
 )
@@ -54,13 +57,15 @@ def split(key: str) -> tuple[str, str]:
 
 
 def parse_time(text: str | None) -> datetime | None:
-    """RFC 3339, with or without fractions. Returns None for None and for an invalid time."""
+    """RFC 3339, with or without fractions. Returns None for None and for an invalid time. The years near 1 and 9999
+    are clamped, so that any duration of 32 bits can be added or subtracted."""
     if not text:
         return None
     try:
-        return datetime.fromisoformat(text)
+        time = datetime.fromisoformat(text)
     except ValueError:
         return None
+    return min(max(time, _EARLIEST), _LATEST) if time.tzinfo else None
 
 
 def format_time(time: datetime) -> str:
