@@ -6,6 +6,7 @@ from __future__ import annotations
 from datetime import datetime
 from pathlib import Path
 
+import pytest
 from clusters import eventually, free_port
 from knarr import Cluster
 from knarr.controllers.runtime.declare import Controller, Meta, Views, Watch
@@ -50,7 +51,11 @@ def test_a_failing_key_gets_an_event_and_the_others_are_reconciled() -> None:
         eventually(lambda: cluster.client.get("configmap", "good").get("data") == {"seen": "yes"})
 
 
-def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(tmp_path: Path) -> None:
+def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # knarr lists metadata even if the conversion webhook is down. A list of whole objects fails.
+    monkeypatch.setattr("knarr.controllers.runtime.sources._METADATA_ONLY", "application/json")
     schema = {"served": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
     closed = {"url": f"https://127.0.0.1:{free_port('127.0.0.1')}/"}
     definition = {
@@ -81,4 +86,4 @@ def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(tmp_path:
         repaired = cluster.client.get("crd", "boats.sea.example")
         repaired["spec"]["conversion"] = {"strategy": "None"}
         cluster.client.update(repaired)
-        eventually(lambda: cluster.client.list("boats") == [], 90)
+        eventually(lambda: cluster.client.list("boats.v1.sea.example") == [], 90)

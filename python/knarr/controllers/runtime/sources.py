@@ -78,7 +78,7 @@ class CatalogSources:
     """Maintains a `Catalog` of all resources of the server: metadata views of all, shared with the controllers that
     read them anyway.
 
-    A resource that cannot be listed, for example because its conversion webhook is down, is left out until it can. The
+    A resource that cannot be listed, for example because it was deleted after discovery, is left out until it can. The
     catalog is incomplete meanwhile. on_unlisted: gets an Event about that for the resource's definition.
     """
 
