@@ -84,7 +84,8 @@ def join(
         authority = trusted(url, ca_hash)
         settings = shared(cluster_settings(url, authority, token, say), given)
         config = settle(directory, {**dataclasses.asdict(config), **settings})
-        lifecycle.refuse_unfit(config, lambda _warning: None)  # the start below shows the warnings
+        # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
+        lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
         files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
     except BaseException:  # an interrupt too
         if fresh:
