@@ -21,6 +21,7 @@ from knarr.errors import OpenError
 LOOK_SECONDS = 10
 # After a start, the Node is labelled as soon as the agent has registered it.
 REGISTRATION_POLL_SECONDS = 0.05
+REGISTRATION_SECONDS_MAX = 60
 log = logging.getLogger(__name__)
 
 
@@ -61,11 +62,13 @@ def run(config: Config) -> None:
         write_private(config.paths.external, b"")
     try:
         server.start(options)
+        supervised = notify.awaited()
         notify.ready()
         # a signal interrupts the wait, and its handler runs in between
         server.publish()
         shown = written(config)
-        label_new_node(server, config, stop)
+        if supervised:  # otherwise no agent follows
+            label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
             master_node.reconcile(server.local, config)
             server.publish()
@@ -79,7 +82,7 @@ def run(config: Config) -> None:
 
 def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:
     """Label the Node if it appears soon; otherwise the regular checks do it."""
-    end = time.monotonic() + LOOK_SECONDS
+    end = time.monotonic() + REGISTRATION_SECONDS_MAX
     while not master_node.reconcile(server.local, config) and time.monotonic() < end:
         if stop.wait(REGISTRATION_POLL_SECONDS):
             return
