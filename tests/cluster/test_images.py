@@ -6,11 +6,14 @@ Method: `knarr image` on a cluster with containerd, and on one with Docker; imag
 from __future__ import annotations
 
 import gzip
+import json
 import subprocess
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, ROOT, Done, run
+from clusters import KNARR, ROOT, Done, eventually, run
+from knarr.agent.image_transfers import transfers_of
+from knarr.agent.loaded import LIST, NAMESPACE, Entry
 from knarr.kits.oci import Archive, add_file
 
 from .agent.dockerd import shared
@@ -47,6 +50,18 @@ def test_an_image_is_built_shipped_and_run(cluster: HostCluster, images: Path, t
     assert "example.com/again:2" in knarr(cluster, "ls").out
     done = knarr(cluster, "rm", "own:1", "example.com/again:2")
     assert done.code == 0, done.err
+
+
+def test_a_node_reports_why_it_lacks_an_image(real_docker: HostCluster) -> None:
+    def errors() -> dict[str, str]:
+        [node] = json.loads(real_docker.ok("get", "nodes", "-o", "json"))["items"]
+        return {name: transfer.error for name, transfer in transfers_of(node).items()}
+
+    lost = Entry("example.com/lost:1", "sha256:" + "0" * 64)
+    real_docker.ok("patch", "configmap", LIST, "-n", NAMESPACE, "-p", json.dumps({"data": {lost.key: lost.text()}}))
+    assert eventually(lambda: errors() == {lost.name: "no other node has the image"}, 60)
+    assert knarr(real_docker, "rm", lost.name).code == 0
+    assert eventually(lambda: not errors(), 60)
 
 
 def test_what_cannot_be_loaded_is_refused_in_one_line(cluster: HostCluster, tmp_path: Path) -> None:

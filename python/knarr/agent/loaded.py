@@ -219,8 +219,9 @@ class LoadedImages:
         return known.keys().isdisjoint(names)
 
     async def _record(self, known: Known, here: Mapping[str, str]) -> None:
-        await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
         await self._tell(dict(here))
+        if known != Known.read(self._known):  # with a full disk, the transfers must still run and report it
+            await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
 
     def _failed(self, entry: Entry, error: str) -> None:
         if entry.is_for(self._node):
