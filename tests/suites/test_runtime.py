@@ -93,8 +93,8 @@ async def test_the_life_of_a_pod(runtime: Runtime, tmp_path: Path) -> None:
     await runtime.stop_sandbox(sid)
     await runtime.stop_sandbox(sid)
     assert not (await runtime.sandbox(sid)).ready
-    with pytest.raises(RuntimeCallError):
-        await runtime.create_container(sid, container(await image_of(runtime), 1), spec)
+    with pytest.raises(RuntimeCallError):  # containerd 2 creates it, and only refuses to start it
+        await runtime.start_container(await runtime.create_container(sid, container(await image_of(runtime), 1), spec))
     await runtime.remove_sandbox(sid)
     await runtime.remove_sandbox(sid)
     assert await runtime.containers(LABELS) == [] and await runtime.sandboxes(LABELS) == []

@@ -22,6 +22,7 @@ import tempfile
 from pathlib import Path
 
 from knarr.containerd import Client, Error
+from knarr.containerd.archive import processors
 from knarr.kits.oci import Archive, add_file
 from knarr.kits.paths import socket_dir, write_atomic
 from knarr.kits.process import Process, boot_id, running
@@ -234,7 +235,7 @@ class Containerd:
 
     def render(self) -> str:
         """config.toml, version 2, which containerd 1.5 to 2.x read."""
-        q = json.dumps
+        q, unpacker = json.dumps, snapshotter(self.dir)
         root, state = str(self.dir / "root"), str(self.dir / "state")
         cri = 'plugins."io.containerd.grpc.v1.cri"'
         lines = [
@@ -262,7 +263,7 @@ class Containerd:
             f"[{cri}.registry]",
             f"  config_path = {q(str(self.dir / 'certs.d'))}",
             f"[{cri}.containerd]",
-            f"  snapshotter = {q(snapshotter(self.dir))}",
+            f"  snapshotter = {q(unpacker)}",
             '  default_runtime_name = "runc"',
             f"[{cri}.containerd.runtimes.runc]",
             '  runtime_type = "io.containerd.runc.v2"',
@@ -270,6 +271,12 @@ class Containerd:
             f"  SystemdCgroup = {q(bool(self._systemd_cgroup))}",
             f"  Root = {q(str(self.dir / 'runc'))}",
         ]
+        if unpacker != "overlayfs":  # since 2.1 the transfer service pulls, and by default it knows only overlayfs
+            lines += [
+                '[[plugins."io.containerd.transfer.v1.local".unpack_config]]',
+                f'  platform = "linux/{processors()[0]}"',
+                f"  snapshotter = {q(unpacker)}",
+            ]
         return "\n".join(lines) + "\n"
 
 

@@ -39,6 +39,9 @@ def registry(certificate: Path | None = None) -> Iterator[tuple[str, list[str]]]
     asked: list[str] = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
+        # containerd 2 tries TLS first, and falls back only if the error has a status line, as a real registry's has.
+        default_request_version = "HTTP/1.0"
+
         def do_GET(self) -> None:
             asked.append(self.path)
             login = base64.b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
