@@ -81,9 +81,8 @@ class Choice:
 
     @property
     def name(self) -> str:
-        kind = ("node_" if self.node_port else "") + {FIRST: "", FIRST_EXTERNAL: "masq_", FIRST_LOCAL: "local_"}[
-            self.first
-        ]
+        traffic = {FIRST: "", FIRST_EXTERNAL: "masq_", FIRST_LOCAL: "local_"}[self.first]
+        kind = ("node_" if self.node_port else "") + traffic
         mixed = f"_here_{self.here}" if self.here is not None else ""
         return f"{kind}of_{self.count}{mixed}" + (f"_for_{self.affinity}" if self.affinity else "")
 

@@ -88,7 +88,8 @@ class Enforcer:
         self._waiting.add(applied)
         self._changed.set()
         try:
-            await asyncio.wait_for(applied.wait(), SECURE_SECONDS_MAX)
+            async with asyncio.timeout(SECURE_SECONDS_MAX):
+                await applied.wait()
         except TimeoutError:
             raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
         finally:
