@@ -420,7 +420,7 @@ class Agent:
         else:
             try:
                 self._take_pod(pod)
-            except Exception as error:  # one bad pod must not stop the watch of all
+            except BaseException as error:  # one bad pod must not stop the watch of all, even by a panic in the core
                 log.exception("could not admit or update a pod: uid=%s", uid)
                 self.recorder.pod(pod, "Warning", "FailedSync", f"error syncing pod: {describe_error(error)}")
                 self._unadmitted[uid] = pod

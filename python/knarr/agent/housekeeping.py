@@ -24,7 +24,7 @@ from .image_collection import Record
 from .machine import Machine, measure
 from .podspec import NodeFacts, cgroup, log_dir, pod_dir
 from .pressure import Seen, Usage
-from .runtime import ContainerStats, Runtime
+from .runtime import ContainerStats, Runtime, RuntimeCallError
 from .worker import PodWorker
 
 log = logging.getLogger(__name__)
@@ -161,13 +161,20 @@ class Housekeeper:
         if not wanted:
             return False
         going = image_collection.chosen(images, self._images, self._kept(), wanted, now)
+        removed = []
         for image in going:
-            log.info("unused image removed: name=%s bytes=%d", (*image.tags, image.id)[0], image.size)
-            await self._runtime.remove_image(image.id)
-        freed = sum(image.size for image in going)
+            name = (*image.tags, image.id)[0]
+            try:
+                await self._runtime.remove_image(image.id)
+            except RuntimeCallError as error:  # for example, a container outside the cluster uses it
+                log.warning("could not remove an unused image: name=%s error=%s", name, error)
+                continue
+            log.info("unused image removed: name=%s bytes=%d", name, image.size)
+            removed.append(image)
+        freed = sum(image.size for image in removed)
         if freed < wanted < math.inf:
             text = f"Failed to garbage collect required amount of images. Attempted to free {wanted} bytes, "
             self._recorder.node(
                 "Warning", "FreeDiskSpaceFailed", f"{text}but only found {freed} bytes eligible to free."
             )
-        return bool(going)
+        return bool(removed)

@@ -34,6 +34,7 @@ CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
 VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
 SERVICES = Resource("", "v1", "services", "Service")
 SERVICE_ACCOUNTS = Resource("", "v1", "serviceaccounts", "ServiceAccount")
+CLAIM_PROTECTION = "kubernetes.io/pvc-protection"
 SYNC_SECONDS = 30.0
 WATCHES_PER_CLIENT = 32
 """A client's pool has room for 64 requests (with HTTP/1.1 each needs a connection); half of it is reserved for
@@ -214,7 +215,10 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
             raise VolumeError(
                 f"PVC {namespace}/{name} was not created for pod {namespace}/{metadata['name']} (pod is not owner)"
             )
-        if (claim.get("status") or {}).get("phase") != "Bound" or claim["metadata"].get("deletionTimestamp"):
+        # The finalizer keeps a deleted claim for its pods, which have to mount it again after a reboot.
+        protected = CLAIM_PROTECTION in (claim["metadata"].get("finalizers") or ())
+        going = claim["metadata"].get("deletionTimestamp") and not protected
+        if (claim.get("status") or {}).get("phase") != "Bound" or going:
             raise VolumeError(f"PVC {namespace}/{name}: it is not bound, or it is being deleted")
         volume = await client.get(VOLUMES, claim["spec"]["volumeName"])
     except ApiError as error:

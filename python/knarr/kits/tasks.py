@@ -165,7 +165,9 @@ async def supervise(
                 # In a task of its own: a failing TaskGroup can leave the task that it runs in marked as cancelling.
                 await asyncio.ensure_future(run())
                 return
-            except (Exception, asyncio.CancelledError) as error:
+            except (KeyboardInterrupt, SystemExit, GeneratorExit):
+                raise
+            except BaseException as error:  # a panic in the Rust core is not an Exception
                 # Awaiting a task that somebody else cancelled also raises CancelledError: that is a failure.
                 if _is_cancelling():
                     raise

@@ -5,8 +5,11 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
-from knarr.agent.objects import WATCHES_PER_CLIENT, Objects
+import pytest
+from knarr.agent.objects import WATCHES_PER_CLIENT, Objects, volume_of
+from knarr.agent.volumes import VolumeError
 from knarr.client.protocol import Client
 
 
@@ -46,3 +49,16 @@ async def test_no_client_has_more_watches_than_it_has_room_for() -> None:
     for client in clients:
         client.close = lambda: asyncio.sleep(0)  # type: ignore[attr-defined]
     await objects.close()
+
+
+async def test_a_deleted_claim_is_mounted_as_long_as_it_is_protected() -> None:
+    finalizers = ["kubernetes.io/pvc-protection"]
+    metadata = {"uid": "c", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers}
+    claim = {"metadata": metadata, "spec": {"volumeName": "v"}, "status": {"phase": "Bound"}}
+    volume = {"spec": {"claimRef": {"uid": "c"}}}
+    pod = {"metadata": {"name": "p", "namespace": "d"}, "spec": {"volumes": []}}
+    client = AsyncMock(get=AsyncMock(side_effect=[claim, volume, claim]))
+    assert await volume_of(client, pod, "c") == volume
+    finalizers.clear()
+    with pytest.raises(VolumeError, match="being deleted"):
+        await volume_of(client, pod, "c")

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.node import describe_failures
+from knarr.agent.runtime import Image, RuntimeCallError
 from knarr.kits.tasks import TaskFailure
 
 from tests.cluster.agent.node import TestNode
@@ -80,3 +82,16 @@ def test_many_failing_pods_do_not_hide_a_critical_task() -> None:
     failures = {f"pod/{n}": TaskFailure("x", critical=False) for n in range(50)}
     message = describe_failures(failures | {"routes": TaskFailure("y", critical=True)})
     assert message.startswith("routes: y; pod/0: x; ") and message.endswith("; and 41 more")
+
+
+async def test_an_image_that_cannot_be_removed_does_not_stop_eviction(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with TestNode(tmp_path, "hollow", eviction_hard={"nodefs.available": "1Ei"}) as node:
+        assert node.agent is not None
+        node.run("p", {})
+        await node.until_ready("p")
+        monkeypatch.setattr("knarr.agent.image_collection.chosen", lambda *_: [Image("held")])
+        monkeypatch.setattr(node.agent.runtime, "remove_image", AsyncMock(side_effect=RuntimeCallError("in use")))
+        await node.agent.keeper.look()
+        await node.api.until(lambda: node.status("p").get("reason") == "Evicted")

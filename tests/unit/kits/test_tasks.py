@@ -27,6 +27,10 @@ async def raises() -> None:
     raise KeyError("spec")
 
 
+async def panics() -> None:
+    raise BaseException("panic")
+
+
 async def fails_in_a_group() -> None:
     async with asyncio.TaskGroup() as group:
         group.create_task(raises())
@@ -40,7 +44,12 @@ async def awaits_a_cancelled_task() -> None:
 
 @pytest.mark.parametrize(
     ("failing", "reason"),
-    [(raises, "KeyError: 'spec'"), (fails_in_a_group, "KeyError: 'spec'"), (awaits_a_cancelled_task, "CancelledError")],
+    [
+        (panics, "BaseException: panic"),
+        (raises, "KeyError: 'spec'"),
+        (fails_in_a_group, "KeyError: 'spec'"),
+        (awaits_a_cancelled_task, "CancelledError"),
+    ],
 )
 async def test_a_failed_task_is_restarted_and_recovers(failing: Callable[[], Awaitable[None]], reason: str) -> None:
     health, changes = recorded()
