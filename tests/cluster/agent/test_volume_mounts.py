@@ -76,3 +76,17 @@ def test_removing_a_pod_never_deletes_data_through_a_subpath_mount(tmp_path: Pat
     finally:
         teardown(pod)
     assert not pod.exists() and (data / "precious").exists()
+
+
+def test_removing_a_pod_keeps_the_hosts_mounts_below_its_subpath(tmp_path: Path) -> None:
+    disk = tmp_path / "host" / "data" / "disk"
+    mounts.mount_tmpfs(tmp_path)
+    try:
+        mounts.mount("none", str(tmp_path), flags=mounts.MS_SHARED)  # as systemd sets up all mounts
+        disk.mkdir(parents=True)
+        mounts.mount_tmpfs(disk)
+        subpath.bind(tmp_path / "host", "data", tmp_path / "pod" / "0")
+        teardown(tmp_path / "pod")
+        assert disk.is_mount()
+    finally:
+        mounts.unmount(str(tmp_path))

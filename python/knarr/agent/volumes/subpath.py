@@ -101,4 +101,5 @@ def _bind_descriptor(descriptor: int, place: Path) -> None:
         place.mkdir()
     else:
         place.touch()
-    mounts.mount(tree.descriptor_path(descriptor), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
+    # Not recursive: unmounting the copy of a shared mount below the path would unmount the host's original too.
+    mounts.mount(tree.descriptor_path(descriptor), str(place), flags=mounts.MS_BIND)
