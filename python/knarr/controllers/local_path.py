@@ -90,6 +90,8 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
             "volumeMode": "Filesystem",
         },
     }
+    if found.mount_options:
+        body["spec"]["mountOptions"] = found.mount_options
     done = Event(regarding, "ProvisioningSucceeded", f"Successfully provisioned volume {name}")
     plan.writes.append(Write("create", VOLUMES, body=body, exists_ok=True, on_success=done))
 

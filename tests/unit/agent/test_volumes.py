@@ -428,3 +428,28 @@ async def test_an_ephemeral_volume_rejects_a_claim_of_another_owner(tmp_path: Pa
     client.get.return_value = {"metadata": {"ownerReferences": owners}, "status": {"phase": "Bound"}}
     with pytest.raises(VolumeError, match="pod is not owner"):
         await volume_of(client, pod, "p-v")
+
+
+def test_unsupported_mount_options_and_media_stop_only_new_pods(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(tmp_path)}, "mountOptions": ["rw,noexec"]})
+    claim = {"name": "c", "persistentVolumeClaim": {"claimName": "c"}}
+    made = context(tmp_path, SOURCES, claim, {"name": "e", "emptyDir": {"medium": "HugePages"}})
+    assert setup(made)[1] == {
+        "c": 'unsupported mount options: noexec; remove them from PersistentVolume "pv-c"',
+        "e": 'emptyDir medium "HugePages" is not supported; use Memory or none',
+    }
+    for directory in (made.directory("empty-dir", "e"), made.pod_dir / "containers"):
+        directory.mkdir(parents=True)
+    assert setup(made)[1] == {}
+
+
+@pytest.mark.parametrize("options", [[], ["ro"]])
+def test_a_read_only_claim_keeps_its_modes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str]) -> None:
+    (data := tmp_path / "data").mkdir(0o700)
+    monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(data)}, "mountOptions": options})
+    claim = {"name": "c", "persistentVolumeClaim": {"claimName": "c", "readOnly": not options}}
+    volumes, _ = setup(context(tmp_path, SOURCES, claim, securityContext={"fsGroup": os.getgid()}))
+    (mount,) = volumes.container_mounts({"name": "c", "volumeMounts": [{"name": "c", "mountPath": "/c"}]}, SOURCES)
+    assert mount.readonly and stat.S_IMODE(data.stat().st_mode) == 0o700

@@ -248,3 +248,11 @@ def test_the_phase_released_alone_deletes_no_data(change: dict[str, Any], view_i
     w.put(VOLUMES, released | {"spec": released["spec"] | change})
     w.step("local-path", f"/{released['metadata']['name']}")
     assert w.of(VOLUMES) and not w.asked
+
+
+def test_a_new_volume_has_the_mount_options_of_its_class() -> None:
+    w = world()
+    w.put(STORAGE_CLASSES, w.of(STORAGE_CLASSES)[0] | {"mountOptions": ["ro"]})
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    assert w.of(VOLUMES)[0]["spec"]["mountOptions"] == ["ro"]

@@ -19,6 +19,9 @@ from .ownership import is_owned, own
 
 NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
+OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
+SUPPORTED_OPTIONS = {"ro", "rw", "defaults"}
+"""Others, such as noexec, cannot be guaranteed: runc may clear them when it mounts the directory in a container."""
 
 
 class Claim:
@@ -41,6 +44,8 @@ class Claim:
         spec: Mapping[str, Any] = self._volume["spec"]
         if spec.get("volumeMode") == "Block":
             raise VolumeError(f'claim "{self._name}": block volumes are not supported')
+        if "hostPath" in spec or "local" in spec:
+            self._apply_mount_options()
         if "hostPath" in spec:
             source = HostPath(spec["hostPath"])
             source.setup()
@@ -53,6 +58,18 @@ class Claim:
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
         self._ready = True
 
+    def _apply_mount_options(self) -> None:
+        metadata = self._volume["metadata"]
+        annotated = (metadata.get("annotations") or {}).get(OPTIONS_ANNOTATION)
+        listed = annotated or ",".join(self._volume["spec"].get("mountOptions") or ())
+        options = {option.strip() for option in listed.split(",")} - {""}
+        unsupported = ", ".join(sorted(options - SUPPORTED_OPTIONS))
+        if unsupported and not self._context.has_started():
+            raise VolumeError(
+                f'unsupported mount options: {unsupported}; remove them from PersistentVolume "{metadata["name"]}"'
+            )
+        self.read_only = self.read_only or "ro" in options
+
     def _setup_local(self) -> None:
         context = self._context
         if self.path.parent == context.volumes_dir and not self.path.exists():
@@ -62,6 +79,8 @@ class Claim:
                 os.fsync(created)
         if not self.path.is_dir():
             raise VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{self.path}" does not exist')
+        if self.read_only:
+            return  # a reader must not change the files of the pod that writes them
         root = self.path.resolve()
         policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
         # A restart of the agent must not change the modes that a running database has chosen.

@@ -11,7 +11,7 @@ from knarr.kits.quantity import amount, quantity, whole
 from knarr.pods import pod_total
 
 from .. import mounts
-from .base import Context
+from .base import Context, VolumeError
 from .ownership import own
 
 
@@ -36,6 +36,8 @@ class EmptyDir:
         exists = self.path.is_mount() if in_memory else self.path.is_dir()
         if exists and self._context.has_started():
             return
+        if self._spec.get("medium") and not self._memory:
+            raise VolumeError(f'emptyDir medium "{self._spec["medium"]}" is not supported; use Memory or none')
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
             mounts.mount_tmpfs(self.path, *([f"size={self._size_bytes}"] if self._size_bytes else []))

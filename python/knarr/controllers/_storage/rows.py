@@ -90,6 +90,7 @@ class Class(NamedTuple):
     reclaim: Annotated[str | None, "reclaimPolicy"]
     binding: Annotated[str | None, "volumeBindingMode"]
     grows: Annotated[bool | None, "allowVolumeExpansion"]
+    mount_options: Annotated[list[str] | None, "mountOptions"]
 
     @property
     def waits(self) -> bool:
