@@ -1,5 +1,5 @@
 """Namespace: empties a deleted namespace. First its pods are deleted. Once they have terminated, everything else is.
-Then the finalizer `kubernetes` is removed, and the namespace disappears.
+When the server confirms that nothing is left, the finalizer `kubernetes` is removed, and the namespace disappears.
 
 The conditions say what remains. The catalog of all resources shows what a namespace may contain. The few kinds
 without a view (events) are deleted as collections at the end. Source: kubernetes
@@ -11,14 +11,16 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.declare import Controller, Meta, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Meta, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import DEFINITIONS, NAMESPACES, condition, format_time, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
 _LOOK: Final = 0.3  # seconds between checks while the contents are being deleted
 _LOOK_SLOW: Final = 5.0  # the same once only finalizers or grace periods of pods are left
+_NOT_SERVED: Final = (404, 405)  # the kind was removed after discovery
 
 
 class Namespace(NamedTuple):
@@ -67,8 +69,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         fresh += len(waiting)
         if waiting:
             content.append(Write("deletecollection", resource, found.name, group=1))
-    conditions = _conditions(views, found, remaining, now)
-    empty = not remaining and _complete(views)
+    empty, errors = _confirm_empty(views, found.name) if not remaining and _complete(views) else (False, "")
+    conditions = _conditions(views, found, remaining, errors, now)
     # Contents are deleted by the namespace's name. This write comes first, even if it changes nothing: it fails if the
     # view is behind, and the name may belong to a new namespace.
     if content or empty or conditions != (found.conditions or []):
@@ -97,6 +99,20 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
+def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
+    """Whether the server has no contents either, and the errors of its lists. An object that is too new for the views
+    would otherwise outlive its namespace, and appear in the next one with that name."""
+    resources = [resource for resource in views.catalog.entries if resource.namespaced]
+    responses = views.ask(*(Question(f"{resource.path(namespace)}?limit=1") for resource in resources))
+    empty, errors = True, []
+    for resource, response in zip(resources, responses, strict=True):
+        if not isinstance(response, ApiError):
+            empty = empty and not response.get("items")
+        elif response.code not in _NOT_SERVED:
+            errors.append(f"cannot list {resource.group_resource}: {response.message}")
+    return empty and not errors, "; ".join(errors)
+
+
 def _complete(views: Views) -> bool:
     """Whether the catalog has all kinds, also those that were defined a moment ago."""
     known = {resource.group_resource for resource in (*views.catalog.entries, *views.catalog.unseen)}
@@ -115,7 +131,9 @@ def _age(found: Namespace, now: datetime) -> float:
     return max(_LOOK, (now - since).total_seconds() / 4)
 
 
-def _conditions(views: Views, found: Namespace, remaining: list[tuple[str, list[Meta]]], now: datetime) -> list[Object]:
+def _conditions(
+    views: Views, found: Namespace, remaining: list[tuple[str, list[Meta]]], errors: str, now: datetime
+) -> list[Object]:
     """The five conditions of a terminating namespace."""
     # Objects without finalizers disappear immediately, except pods. The core group has an empty name, and its dot
     # stays.
@@ -146,8 +164,8 @@ def _conditions(views: Views, found: Namespace, remaining: list[tuple[str, list[
         ),
         (
             "NamespaceDeletionContentFailure",
-            False,
-            ("ContentDeletionFailed", ""),
+            bool(errors),
+            ("ContentDeletionFailed", errors),
             ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
         ),
         (

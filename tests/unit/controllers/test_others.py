@@ -10,6 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 from knarr._core import Ownership, View
+from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
 from knarr.controllers import (
     clusterrole_aggregation,
@@ -469,3 +470,21 @@ def test_an_owner_waits_to_orphan_dependents_of_unavailable_kinds() -> None:
     views.catalog.complete = False
     plan = garbage_collector.reconcile(views, "r", World().now)
     assert not plan.writes and plan.requeue_after and plan.events[0].reason == "OrphaningDelayed"
+
+
+@pytest.mark.parametrize(
+    ("response", "finalized"), [({"items": []}, True), ({"items": [{}]}, False), (ApiError(503, "", "down"), False)]
+)
+def test_a_namespace_stays_until_the_server_confirms_that_it_is_empty(
+    monkeypatch: pytest.MonkeyPatch, response: Any, finalized: bool
+) -> None:
+    w = World(namespace.CONTROLLER)
+    w.put(
+        NAMESPACES, meta("n", "", deletionTimestamp="2026-01-01T00:00:00Z") | {"spec": {"finalizers": ["kubernetes"]}}
+    )
+    w.views["namespace"].catalog = catalog().catalog
+    monkeypatch.setattr(w, "respond", lambda question: response if "/n/configmaps" in question.path else {"items": []})
+    plan = w.plan("namespace", "/n")
+    assert (plan.writes[-1].subresource == "finalize") == finalized == (plan.requeue_after is None)
+    failing = [c["message"] for c in plan.writes[0].body["status"]["conditions"] if c["status"] == "True"]
+    assert failing == (["cannot list configmaps: down"] if isinstance(response, ApiError) else [])
