@@ -188,11 +188,11 @@ def _in_circle(views: Views, uid: str) -> bool:
 def _orphan(views: Views, plan: Plan, found: Found) -> None:
     for dependent in _dependents(views, found.row.uid):
         plan.writes.append(_without(dependent, [found.row.uid]))
-    if _discovered(views):
+    if not views.catalog.unlisted:
         plan.writes.append(_finalized(found, _ORPHAN))
     else:
         # A dependent that no view has would keep its reference, and be deleted later.
-        text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.failures)}"
+        text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.unlisted)}"
         regarding = reference(found.resource, found.row.namespace, found.row.name, found.row.uid)
         plan.events.append(Event(regarding, "OrphaningDelayed", text, "Warning"))
         plan.requeue_after = _UNKNOWN_PERIOD

@@ -3,15 +3,19 @@ fails in a different way for each object, and a custom kind that cannot be liste
 
 from __future__ import annotations
 
+import asyncio
 from datetime import datetime
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from clusters import eventually, free_port
 from knarr import Cluster
+from knarr.client.protocol import Resource
 from knarr.controllers.runtime.declare import Controller, Meta, Views, Watch
 from knarr.controllers.runtime.objects import CONFIG_MAPS
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.sources import CatalogSources
 from knarr.controllers.runtime.wakes import Itself
 from knarr.sdk.sync import SyncClient
 
@@ -87,3 +91,18 @@ def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(
         repaired["spec"]["conversion"] = {"strategy": "None"}
         cluster.client.update(repaired)
         eventually(lambda: cluster.client.list("boats.v1.sea.example") == [], 90)
+
+
+async def test_the_catalog_keeps_the_views_of_an_aggregated_api_that_is_down() -> None:
+    boats, removed = Resource("sea.example", "v1", "boats", "Boat"), Resource("air.example", "v1", "kites", "Kite")
+    client = AsyncMock()
+    client.request.return_value = (
+        '{"items": [{"metadata": {"name": "sea.example"}, "versions": [{"version": "v1", "freshness": "Stale"}]}]}'
+    )
+    sources = CatalogSources(client, {boats: Mock()}, Mock(), Mock(), Mock(), AsyncMock())
+    sources.catalog.entries = {boats: Mock(), removed: Mock()}
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(sources.run())
+        await sources.synced.wait()
+        running.cancel()
+    assert (list(sources.catalog.entries), sources.catalog.unlisted, sources.catalog.complete) == ([boats], [], False)

@@ -468,6 +468,8 @@ def test_deleted_pods_are_removed_from_a_dead_node_that_is_out_of_service(ready:
 def test_an_owner_waits_to_orphan_dependents_of_unavailable_kinds() -> None:
     views = catalog(replicasets=[meta("r", deletionTimestamp="t", finalizers=["orphan"])])
     views.catalog.complete = False
+    assert collected(views, "r"), "an API without objects, such as metrics.k8s.io, is often down"
+    views.catalog.unlisted = ["boats cannot be listed"]
     plan = garbage_collector.reconcile(views, "r", World().now)
     assert not plan.writes and plan.requeue_after and plan.events[0].reason == "OrphaningDelayed"
 

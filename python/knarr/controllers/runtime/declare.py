@@ -197,12 +197,13 @@ class Views:
 class Catalog:
     """Every resource of the server that can be listed and deleted. entries: those with a view of their metadata.
     unseen: those without (events). complete: whether discovery succeeded for all groups; failures: its errors for the
-    others."""
+    others. unlisted: the errors for resources that may have dependents, but no view yet."""
 
     entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)
     unseen: list[Resource] = field(default_factory=list)
     complete: bool = False
     failures: list[str] = field(default_factory=list)
+    unlisted: list[str] = field(default_factory=list)
 
     def of_kind(self, api_version: str, kind: str) -> tuple[Resource, Lens[Meta]] | None:
         """The resource that an owner reference names. The version may be another one of the same group."""

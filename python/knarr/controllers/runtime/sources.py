@@ -27,6 +27,7 @@ _log = logging.getLogger(__name__)
 _METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
 _NOT_FOLLOWED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
+_FOLLOWED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
 
@@ -125,7 +126,12 @@ class CatalogSources:
                 _log.warning("discovery failed", extra={"error": str(error)})
                 await asyncio.sleep(1.0)
                 continue
-            unlisted = await self._follow([(each.resource, frozenset(each.verbs)) for each in served if each.preferred])
+            resources = {each.resource: frozenset(each.verbs) for each in served if each.preferred}
+            # The objects of an aggregated API that is down still exist, so their views stay.
+            stale = {failure.partition(":")[0] for failure in failures}
+            kept = {resource: _FOLLOWED_VERBS for resource in self.catalog.entries if resource.api_version in stale}
+            unlisted = await self._follow(list((resources | kept).items()))
+            self.catalog.unlisted = list(unlisted.values())
             failures = [*failures, *unlisted.values()]
             self.catalog.failures = failures
             self.catalog.complete = not failures
