@@ -47,7 +47,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     (pods,) = views.ask(Question(PODS.path(namespace)))
     if isinstance(pods, ApiError):
         return Plan(requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
-    used = _used([_row(pod) for pod in pods["items"]])
+    used |= _used([_row(pod) for pod in pods["items"]])
     writes = [unprotect(claim) for claim in dying if claim.name not in used]
     return Plan(writes, requeue_after=_RETRY_SECONDS if len(writes) < len(dying) else None)
 

@@ -256,3 +256,14 @@ def test_a_new_volume_has_the_mount_options_of_its_class() -> None:
     claim(w, "c", **CHOSEN)
     w.settle()
     assert w.of(VOLUMES)[0]["spec"]["mountOptions"] == ["ro"]
+
+
+def test_a_claim_is_protected_for_a_pod_that_is_newer_than_the_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    w = world()
+    monkeypatch.setattr(w, "respond", lambda _: {"items": []})
+    spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "used"}}]}
+    w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec})
+    for name in ("used", "unused"):
+        w.end(claim(w, name), CLAIMS)
+    w.settle()
+    assert list(state(w)) == ["used"]
