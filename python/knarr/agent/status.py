@@ -372,12 +372,8 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     elif old.get("podIP"):
         status["podIP"], status["podIPs"] = old["podIP"], old.get("podIPs") or [{"ip": old["podIP"]}]
     status["startTime"] = old.get("startTime") or stamp
-    if (
-        rejection is not None
-        and not observed.containers
-        and not observed.sandboxes
-        and not old.get("containerStatuses")
-    ):
+    if which == "Failed" and not observed.containers and not observed.sandboxes and not old.get("containerStatuses"):
+        # It was rejected, perhaps by an earlier run of the agent. A waiting container would hide the reason.
         status["qosClass"] = qos_class(pod)
         return {k: status[k] for k in status if k not in ("podIP", "podIPs")}
     if init:
