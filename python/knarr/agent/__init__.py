@@ -8,7 +8,7 @@ Start reading at `step.py`, which decides what to do (a pure function of pod, ob
 `agent.py` starts everything. The other files have one topic each: `volumes/`, `probes.py`, `images.py`,
 `containerd.py`, `node.py`, `logs.py`, `server.py`.
 
-This module imports nothing heavy, because the supervisor imports it for `preflight` and `remove_node`.
+This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """
 
 from __future__ import annotations
@@ -22,9 +22,6 @@ from .errors import AgentError
 
 if TYPE_CHECKING:
     from .agent import CompanionTask
-
-DOCKER_SECONDS = 3.0
-"""How long `knarr up` waits for a Docker Engine."""
 
 __all__ = [
     "SHUTDOWN_SIGNAL",
@@ -66,45 +63,24 @@ def run(
 def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | None:
     """(message, hint) if this machine lacks something for real containers, else None. cri: an endpoint, or None for
     knarr's own containerd. docker: the endpoint of a Docker Engine to use instead; "" for the usual one."""
-    import os
+    from . import requirements
+    from .paths import cni_bin_dir
 
-    if os.geteuid() != 0:
-        return "a node with real containers needs root", "run it as root, or use --runtime hollow"
     try:
-        _check_machine(cri, docker)
+        requirements.require_root()
+        if docker is not None:
+            requirements.require_docker(docker)
+        elif cri:
+            requirements.require_cri(cri)
+        else:
+            for name in requirements.OWN_RUNTIME_PROGRAMS:
+                requirements.require_program(name, f"apt-get install {name}")
+        if not cri:
+            cni_bin_dir(AgentConfig.cni_bin_dirs)
+        requirements.require_program("ip", "apt-get install iproute2")
     except AgentError as error:
         return error.message, error.hint
     return None
-
-
-def _check_machine(cri: str | None, docker: str | None) -> None:
-    import shutil
-
-    from .config import AgentConfig
-    from .paths import cni_bin_dir
-
-    if docker is not None:
-        import asyncio
-
-        from .docker import answering
-
-        asyncio.run(answering(docker, seconds=DOCKER_SECONDS))
-        cni_bin_dir(AgentConfig.cni_bin_dirs)
-    elif cri:
-        path = Path(cri.removeprefix("unix://"))
-        if not path.is_socket():
-            raise AgentError(
-                f"no container runtime listens on {cri}",
-                "start it, or omit --cri to use a containerd that knarr starts",
-            )
-    else:
-        if shutil.which("containerd") is None:
-            raise AgentError("containerd is not installed", "apt-get install containerd runc, or use --cri ENDPOINT")
-        if shutil.which("runc") is None:
-            raise AgentError("runc is not installed", "apt-get install runc")
-        cni_bin_dir(AgentConfig.cni_bin_dirs)
-    if shutil.which("ip") is None:
-        raise AgentError("ip is not installed", "apt-get install iproute2")
 
 
 def remove_node(

@@ -9,6 +9,8 @@ import os
 import subprocess
 from collections.abc import Callable, Iterable
 
+from knarr.agent import AgentError
+from knarr.agent.requirements import require_root
 from knarr.cluster.checks import kernel, network, ports
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, warning
@@ -19,7 +21,10 @@ Check = Callable[[Config, Host], Iterable[Result]]
 
 
 def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
-    yield fatal("a node with real containers needs root", "run it as root, or use --runtime hollow")
+    try:
+        require_root()
+    except AgentError as cause:
+        yield fatal(cause.message, cause.hint)
 
 
 def selected(config: Config, starting: bool) -> dict[str, Check]:

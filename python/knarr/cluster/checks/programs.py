@@ -6,42 +6,40 @@ The runtimes' clients are slow to import, so only the checks that use them do.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
-from pathlib import Path
 
 from knarr.agent import AgentConfig, AgentError
 from knarr.agent.paths import cni_bin_dir
+from knarr.agent.requirements import OWN_RUNTIME_PROGRAMS, require_cri, require_docker, require_program
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, fatal, ok, warning
 from knarr.cluster.config import Config
 from knarr.network import nft
 
-DOCKER_SECONDS = 3.0
+
+def required(severity: Callable[[str, str], Result], require: Callable[..., str], *arguments: str) -> Result:
+    """One of the agent's requirements as a result."""
+    try:
+        return ok(require(*arguments))
+    except AgentError as cause:
+        return severity(cause.message, cause.hint)
 
 
 def runtime(config: Config, host: Host) -> Iterator[Result]:
     if config.docker_endpoint is not None:
         yield docker(config.docker_endpoint, host)
     elif config.cri is None:
-        for name in ("containerd", "runc"):
-            path = shutil.which(name)
-            yield ok(path) if path else fatal(f"{name} is not installed", host.install_command(name))
-    elif Path(config.cri.removeprefix("unix://")).is_socket():
-        yield ok(config.cri)
+        for name in OWN_RUNTIME_PROGRAMS:
+            yield required(fatal, require_program, name, host.install_command(name))
     else:
         # Not fatal: at boot, the agent waits for a runtime that starts later.
-        hint = "start it, or omit --cri to use a containerd that knarr starts"
-        yield error(f"no container runtime listens on {config.cri}", hint)
+        yield required(error, require_cri, config.cri)
 
 
 def docker(endpoint: str, host: Host) -> Result:
-    import asyncio
-
-    from knarr.agent.docker import answering
-
     try:
-        asyncio.run(answering(endpoint, seconds=DOCKER_SECONDS))
+        require_docker(endpoint)
     except AgentError as cause:
         install = f"{host.install_command('docker.io')} and start it, or omit --runtime docker"
         return error(cause.message, cause.hint if shutil.which("dockerd") else install)
@@ -85,8 +83,7 @@ def tools(config: Config, host: Host) -> Iterator[Result]:
     if config.cri is None:
         needed += [("bridge", "iproute2", error), ("iptables", "iptables", warning)]
     for name, package, severity in needed:
-        path = shutil.which(name)
-        yield ok(path) if path else severity(f"{name} is not installed", host.install_command(package))
+        yield required(severity, require_program, name, host.install_command(package))
 
 
 def cni(config: Config, host: Host) -> Iterator[Result]:
