@@ -130,6 +130,7 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
             f"a cluster already runs in {config.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
     stores.refuse(config)
+    refuse_abandoning_pods(config)
     if config.real and os.geteuid() == 0 and shutil.which("ip"):  # the checks below report if one is missing
         from knarr.cluster import node_netns
 
@@ -141,6 +142,27 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
         end_strays(config)
         os.close(lock)
     in_child(check_host, "the host could not be checked")
+
+
+def refuse_abandoning_pods(config: Config) -> None:
+    """Pods outlive the roles, and a node with another name or runtime would not find them. They would run a second
+    time on the same volumes, and `knarr down` would miss the first. Raises Refusal."""
+    if os.geteuid() != 0 or not remembered(config.data_dir):
+        return
+    before = load(config.data_dir)
+    changed = [flag for flag in config.differing_flags(before) if flag in ("--node-name", "--runtime")]
+    if config.cri and not before.cri:  # a new endpoint after another one may be the same runtime
+        changed.append("--cri")
+    if not changed:
+        return
+    from knarr.cluster import node_netns
+
+    if (namespace := node_netns.find(before)) is not None:
+        os.close(namespace)
+        raise Refusal(
+            f"{changed[0]} cannot change while pods of node {before.node_name} may be running",
+            "first run `knarr down`, or reboot; both keep the data",
+        )
 
 
 def refuse_other_settings(config: Config) -> None:

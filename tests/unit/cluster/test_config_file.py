@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 from knarr.agent.pressure import THRESHOLDS
-from knarr.cluster import address, config_file, masters, node_settings, startup
-from knarr.cluster.config import Config, load, resolved
+from knarr.cluster import address, config_file, lifecycle, masters, node_netns, node_settings, startup
+from knarr.cluster.config import Config, load, resolved, settle
 from knarr.cluster.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
 
@@ -182,3 +182,16 @@ def test_one_of_several_masters_does_not_change_its_address(machine: Machine) ->
     machine.address = "192.168.1.11"
     with pytest.raises(Refusal, match="the other masters"):
         machine.start()
+
+
+@pytest.mark.parametrize("change", [{"runtime": "docker"}, {"runtime": "hollow"}, {"cri": "/s"}, {"node_name": "b"}])
+def test_a_change_that_would_abandon_pods_needs_down(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch, change: dict[str, str]
+) -> None:
+    machine.start(node_name="a")
+    changed = settle(machine.data_dir, change)
+    lifecycle.refuse_abandoning_pods(changed)
+    monkeypatch.setattr(node_netns, "find", lambda _config: os.open(os.devnull, os.O_RDONLY))
+    lifecycle.refuse_abandoning_pods(settle(machine.data_dir, {"max_pods": 5}))
+    with pytest.raises(Refusal, match="cannot change while pods of node a may be running"):
+        lifecycle.refuse_unfit(changed, machine.warnings.append)
