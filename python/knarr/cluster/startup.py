@@ -87,11 +87,17 @@ def configure(request: Requested, say: Say) -> Config:
         if not remembered(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
+            for name in ("token", "ca_hash"):
+                if name in request.values:
+                    hint = "add `server` and run `knarr join`, or remove it: a new cluster creates its own"
+                    raise Refusal(f"{flag_of(name)} is only for joining a cluster", hint)
             return config
         before = load(request.data_dir)
         if not config.master and config.node_name != before.node_name:
             message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
             raise Refusal(message, "run `knarr leave`, then join again")
+    if "--server" in request.origins and not before.join:
+        say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     for name in settings.kept_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
             say(f"warning: {flag_of(name)[2:]} is no longer in the file, but stays {getattr(config, name)}")

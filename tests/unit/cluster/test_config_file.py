@@ -105,6 +105,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("service-node-port-range: 9-8", "not a port range"),
         ("cluster-domain: a_b", "not a DNS domain"),
         ("service-cidr: 10.244.0.0/20", "overlap"),
+        ("token: secret", "only for joining"),
         ("server: https://192.168.1.2", "knarr join"),
     ],
 )
@@ -195,3 +196,9 @@ def test_a_change_that_would_abandon_pods_needs_down(
     lifecycle.refuse_abandoning_pods(settle(machine.data_dir, {"max_pods": 5}))
     with pytest.raises(Refusal, match="cannot change while pods of node a may be running"):
         lifecycle.refuse_unfit(changed, machine.warnings.append)
+
+
+def test_a_server_in_the_file_of_a_first_master_gets_a_warning(machine: Machine) -> None:
+    machine.start()
+    assert machine.start("server: https://192.168.1.2").join == ""
+    assert len(machine.warnings) == 1 and "line 1: server has no effect" in machine.warnings[0]
