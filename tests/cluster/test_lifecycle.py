@@ -86,6 +86,13 @@ def test_up_again_is_quick_and_keeps_the_processes(own: Cluster) -> None:
     assert {role: own.pid(role) for role in (*ROLES, "supervisor")} == pids
 
 
+def test_a_detached_take_over_replaces_only_the_supervisor(own: Cluster) -> None:
+    supervisor, roles = own.pid("supervisor"), [own.pid(role) for role in ROLES]
+    done = run(KNARR, "up", "--detach", "--take-over", "--data-dir", own.data_dir)
+    assert done.code == 0, done
+    assert own.pid("supervisor") != supervisor and [own.pid(role) for role in ROLES] == roles
+
+
 def test_other_settings_are_refused_while_it_runs(own: Cluster) -> None:
     before = (own.data_dir / "config.json").read_bytes()
     for flag, value in (("--port", "7443"), ("--tls-san", "other.example"), ("--node-name", "other")):

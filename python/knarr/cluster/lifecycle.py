@@ -50,11 +50,8 @@ class SupervisorEnded(Refusal):
 def up(config: Config, say: Callable[[str], None], take_over: bool = False) -> None:
     """Run the cluster in the foreground until SIGTERM or SIGINT. take_over: replace a running supervisor, and keep the
     pods. Raises Refusal."""
-    running = supervisor_of(config)
-    if take_over and running is not None:
-        refuse_other_settings(config)
-        running.signal(signal.SIGKILL)  # kill it, because on SIGTERM it would also stop the servers
-        running.wait(KILL_SECONDS_MAX)
+    if take_over:
+        kill_supervisor(config)
 
     def serving() -> None:
         if config.master:
@@ -75,6 +72,14 @@ def up(config: Config, say: Callable[[str], None], take_over: bool = False) -> N
             with suppress(OSError):  # the journal has it too
                 write_private(failure_file(config), json.dumps([refusal.message, refusal.hint]).encode())
         raise refusal from None
+
+
+def kill_supervisor(config: Config) -> None:
+    """End a running supervisor, and leave its roles to the next one. Raises Refusal."""
+    if (running := supervisor_of(config)) is not None:
+        refuse_other_settings(config)
+        running.signal(signal.SIGKILL)  # on SIGTERM it would also stop the servers
+        running.wait(KILL_SECONDS_MAX)
 
 
 def up_detached(config: Config, say: Callable[[str], None]) -> None:

@@ -34,6 +34,8 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
             options.warn(f"warning: {', '.join(pending)} will change at the next restart")
         config = running
     if detach:
+        if take_over:
+            lifecycle.kill_supervisor(config)
         lifecycle.up_detached(config, lifecycle.say_on_stderr)
         return
     lifecycle.up(config, lifecycle.say_on_stderr, take_over)
