@@ -20,7 +20,7 @@ from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.network.links import ip_json
 from knarr.network.nft import Nft, NftError
-from knarr.network.routing import VXLAN_PORT
+from knarr.network.routes import VXLAN_PORT
 
 IPTABLES_SECONDS_MAX = 30
 FIREWALLD_TABLE = "inet firewalld"

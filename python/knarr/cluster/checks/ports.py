@@ -15,8 +15,7 @@ from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracketed
 from knarr.cluster.supervisor import role_of
 from knarr.network.links import links
-from knarr.network.routes import TUNNEL
-from knarr.network.routing import VXLAN_PORT
+from knarr.network.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
 
