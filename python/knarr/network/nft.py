@@ -313,7 +313,8 @@ def commands_of(changes: Difference, table: str = f"ip {TABLE}") -> list[str]:
     """A difference in nftables' words: chains first, then what goes, then what comes."""
     commands = [f"add chain {table} {chain.name}" for chain in changes.chains]
     for chain in changes.chains:
-        commands += [f"add rule {table} {chain.name} {rule}" for rule in chain.rules()]
+        name = chain.name  # it may be a hash of all the rules
+        commands += [f"add rule {table} {name} {rule}" for rule in chain.rules()]
     for name, keys in grouped((name, key) for name, key in changes.delete):
         commands += pieces("delete", table, name, keys)
     for name, entries in grouped((name, f"{key} : {value}" if value else key) for name, key, value in changes.add):

@@ -21,7 +21,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
-from ipaddress import IPv4Network, collapse_addresses
+from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
 from knarr.network.elements import Elements
@@ -32,7 +32,9 @@ Object = dict[str, Any]
 Key = tuple[str, str]
 INGRESS, EGRESS = "ingress", "egress"
 NAMED = "ip daddr . meta l4proto . th dport"
-RULES_MAX = 20_000
+ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
+RANGES_PER_RULE = 50
+RULES_MAX = 5_000
 """Per direction of a policy. Peers and ports multiply, so a small policy could keep a node busy for hours."""
 
 
@@ -59,10 +61,9 @@ class Selected(NamedTuple):
 
 
 class Block(NamedTuple):
-    """The addresses of a network, without some of its parts."""
+    """All ipBlocks of a rule, as the elements of one set. The kernel needs quadratic time to create many sets."""
 
-    network: str
-    excepted: tuple[str, ...]
+    ranges: str
 
 
 class Port(NamedTuple):
@@ -110,7 +111,7 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
         except (ValueError, LookupError, TypeError) as error:
             warn(f"this policy allows no {direction}: {error}")
             return ()
-        count = sum(len(peer_matches(rule, "")) * len(port_matches(rule)) for rule in allowed)
+        count = sum(map(rule_count, allowed))
         if count > RULES_MAX:
             warn(f"this policy allows no {direction}: it needs {count} rules, and the limit is {RULES_MAX}")
             return ()
@@ -122,16 +123,27 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
 def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:
     given, ports = rule.get(peers), rule.get("ports")
     found: list[Selected | Block] = []
+    ranges: list[tuple[int, int]] = []
     for peer in given or ():
         if "ipBlock" in peer:
-            block = peer["ipBlock"]
-            network = parse_network(block["cidr"])
-            if isinstance(network, IPv4Network):
-                excepted = [IPv4Network(parse_network(text)) for text in block.get("except") or ()]
-                found.append(Block(str(network), tuple(map(str, collapse_addresses(excepted)))))
+            ranges += address_ranges(peer["ipBlock"])
         else:
             found.append(selected(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
+    if ranges:
+        found.append(Block(set_elements(ranges, IPv4Address)))
     return Allowed(tuple(found) if given else None, tuple(map(port_of, ports)) if ports else None)
+
+
+def address_ranges(block: Object) -> list[tuple[int, int]]:
+    """The first and last address of each part of an ipBlock that its exceptions leave. Raises ValueError."""
+    network = parse_network(block["cidr"])
+    if not isinstance(network, IPv4Network):
+        return []
+    first, last, parts = int(network[0]), int(network[-1]), []
+    for excepted in sorted(IPv4Network(parse_network(text)) for text in block.get("except") or ()):
+        parts.append((first, min(last, int(excepted[0]) - 1)))
+        first = max(first, int(excepted[-1]) + 1)
+    return [(start, end) for start, end in (*parts, (first, last)) if start <= end]
 
 
 def selected(namespace: str, namespaces: Object | None, pods: Object | None) -> Selected:
@@ -206,6 +218,13 @@ Match = tuple[str, ...]
 """Part of a rule; empty if everything matches."""
 
 
+def rule_count(rule: Allowed) -> int:
+    """How many rules of nftables it takes. Each has its own copy of its sets, so large ones count as further rules."""
+    peers, ports = peer_matches(rule, ""), port_matches(rule)
+    addresses, numbers = (sum(text.count(",") for match in each for text in match) for each in (peers, ports))
+    return len(peers) * len(ports) + (addresses * len(ports) + numbers * len(peers)) // RANGES_PER_RULE
+
+
 def peer_matches(rule: Allowed, side: str) -> list[Match]:
     if rule.peers is None:
         return [()]
@@ -214,9 +233,7 @@ def peer_matches(rule: Allowed, side: str) -> list[Match]:
         if isinstance(peer, Selected):
             made.append((f"ip {side} @{peer.name}",))
         else:
-            within = () if peer.network == "0.0.0.0/0" else (f"ip {side} {peer.network}",)
-            others = (f"ip {side} != {{ {', '.join(peer.excepted)} }}",) if peer.excepted else ()
-            made.append((*within, *others))
+            made.append(() if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",))
     return made
 
 
@@ -233,9 +250,13 @@ def port_matches(rule: Allowed) -> list[Match]:
         else:
             made.append((f"meta l4proto {port.protocol}",))
     for protocol, given in ranges.items():
-        shown = ", ".join(str(first) if first == last else f"{first}-{last}" for first, last in joined(given))
-        made.append((f"meta l4proto {protocol} th dport {{ {shown} }}",))
+        made.append((f"meta l4proto {protocol} th dport {{ {set_elements(given, int)} }}",))
     return made
+
+
+def set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
+    """Ranges of ports or addresses in nftables' syntax."""
+    return ", ".join(f"{kind(low)}" if low == high else f"{kind(low)}-{kind(high)}" for low, high in joined(ranges))
 
 
 def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:

@@ -89,7 +89,7 @@ def test_peers_and_ports_are_combined() -> None:
         [policy(podSelector={}, policyTypes=["Egress"], egress=[{"to": [block], "ports": ports}])],
         [pod("web", "10.244.0.2")],
     )
-    within = "ip daddr 10.0.0.0/8 ip daddr != { 10.1.0.0/16 }"
+    within = "ip daddr { 10.0.0.0-10.0.255.255, 10.2.0.0-10.255.255.255 }"
     assert rules_of(made, "egress", "10.244.0.2") == [
         f"{within} meta l4proto sctp return",
         f"{within} meta l4proto tcp th dport {{ 70-90 }} return",
@@ -117,6 +117,23 @@ def test_an_empty_rule_allows_everything_and_ipv6_networks_nothing() -> None:
     assert rules_of(made, "ingress", "10.244.0.2") == ["return", "drop"]
     nobody = [{"from": [{"ipBlock": {"cidr": "2001:db8::/64"}}]}]
     assert rules_of(settled([policy(podSelector={}, ingress=nobody)], pods), "ingress", "10.244.0.2") == ["drop"]
+
+
+@pytest.mark.parametrize(
+    ("blocks", "ranges"),
+    [
+        ({"1.0.0.1/32": [], "2.0.0.0/24": [], "2.0.0.0/25": []}, "1.0.0.1, 2.0.0.0-2.0.0.255"),
+        ({"0.0.0.0/0": ["255.0.0.0/8", "0.0.0.0/8"]}, "1.0.0.0-254.255.255.255"),
+        ({"1.0.0.0/24": ["1.0.0.0/25"], "1.0.0.7/32": []}, "1.0.0.7, 1.0.0.128-1.0.0.255"),
+        ({"2.0.0.0/24": ["1.0.0.0/8", "3.0.0.0/8"]}, "2.0.0.0-2.0.0.255"),
+        ({"1.0.0.0/24": ["1.0.0.0/25", "1.0.0.128/25"]}, ""),
+    ],
+)
+def test_the_ip_blocks_of_a_rule_become_one_set(blocks: dict[str, list[str]], ranges: str) -> None:
+    peers = [{"ipBlock": {"cidr": cidr, "except": excepted}} for cidr, excepted in blocks.items()]
+    made = settled([policy(podSelector={}, ingress=[{"from": peers}])], [pod("web", "10.244.0.2")])
+    allowed = [f"ip saddr {{ {ranges} }} return"] if ranges else []
+    assert rules_of(made, "ingress", "10.244.0.2") == [*allowed, "drop"]
 
 
 def test_policies_of_one_pod_add_up() -> None:
@@ -191,6 +208,7 @@ def test_pods_with_the_same_rules_share_a_chain() -> None:
         {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["fd00::/8"]}}]},
         {"ports": [{"port": 0}]},
         {"ports": [{"port": ""}]},
+        {"from": [{"podSelector": {}}] * 1000, "ports": [{"port": n} for n in range(1, 2000, 2)]},
         {"from": [{"podSelector": {}}] * 200, "ports": [{"port": f"p{n}"} for n in range(200)]},
     ],
 )
