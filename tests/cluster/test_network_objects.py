@@ -188,3 +188,11 @@ def test_policies_apply_to_another_runtimes_network_unless_it_enforces_them(nft:
     ip("link", "add", "cilium_host", "type", "bridge")
     asyncio.run(enforcer.step())
     assert "knarr" not in nft.run("list ruleset")
+
+
+def test_a_saved_table_of_deleted_policies_is_removed_again(nft: Nft) -> None:
+    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, LocalPods(list, Path()))
+    asyncio.run(enforcer.step())
+    nft.run("add table ip knarr-policies; add table bridge knarr-policies")
+    asyncio.run(enforcer.step())
+    assert "knarr" not in nft.run("list ruleset")

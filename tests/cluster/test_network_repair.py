@@ -3,22 +3,29 @@ Method: single rounds of each part, in an empty network namespace. test_pod_netw
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from knarr.agent import AgentConfig
 from knarr.kits import netns
 from knarr.network import claim, firewall, routing
+from knarr.network.attachments import attachment_of
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
 from knarr.network.elements import Elements, elements_of
+from knarr.network.host_ports import HostPorts
+from knarr.network.masquerade import MasqueradeTable
 from knarr.network.nft import Nft, PolicyTable, ServiceTable, probe
 from knarr.network.routes import VXLAN_ID, VXLAN_PORT, Peer
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 PODS, DNS = "10.244.0.0/16", "10.96.0.10"
+TCP, UDP = socket.SOCK_STREAM, socket.SOCK_DGRAM
 WEB = Service("d", "web", cluster_addresses=("10.96.0.5",), ports=(ServicePort("", "tcp", 80),))
 BACKENDS = Backends({"a": Slice("d", "a", "web", 4, (("", "tcp", 8080),), (Endpoint("192.0.2.1"),))})
 
@@ -75,6 +82,16 @@ def test_a_concurrent_change_is_told_from_our_own(nft: Nft, changed: str, intact
     assert nft.monitor.is_intact("ip ours") == intact
 
 
+def test_a_check_is_repeated_only_after_a_failure_or_a_change(nft: Nft) -> None:
+    check = Mock(side_effect=[OSError("busy"), None, None])
+    with pytest.raises(OSError, match="busy"):
+        nft.check_if_changed("ip filter", check)
+    for change, calls in (("", 2), ("nft add table ip other", 2), ("nft add table ip filter", 3), ("", 3)):
+        shell(change)
+        nft.check_if_changed("ip filter", check)
+        assert check.call_count == calls
+
+
 def test_a_packet_to_a_service_keeps_its_mark(nft: Nft) -> None:
     ServiceTable(nft, PODS).apply(elements_of(WEB, BACKENDS, {}))
     nft.run("table ip vpn { chain c { type filter hook input priority 0; tcp dport 8080 mark != 0x80001 counter; }; }")
@@ -129,15 +146,15 @@ def test_a_pod_cannot_send_packets_into_the_tunnel(nft: Nft) -> None:
         ("iptables -N ufw-after-forward; iptables -A FORWARD -j ufw-after-forward", ["ufw-after-forward"]),
     ],
 )
-def test_firewall_rules_go_between_the_operators_rules_and_the_default(default: str, last: list[str]) -> None:
+def test_firewall_rules_go_between_the_operators_rules_and_the_default(nft: Nft, default: str, last: list[str]) -> None:
     desired = firewall.matches(PODS, "knarr0", DNS, "10.96.0.1")
-    firewall.apply(desired, PODS)
+    firewall.repair(nft, desired, PODS)
     assert shell("nft list ruleset") == "", "without a firewall nothing is added"
     shell(f"iptables -P INPUT DROP; iptables -A FORWARD -d 192.0.2.9 -j DROP; {default}")
     before = shell("iptables -S")
     for damage in ("", "iptables -D FORWARD 3"):
         shell(damage)
-        firewall.apply(desired, PODS)
+        firewall.repair(nft, desired, PODS)
         targets = [rule.split(" -j ")[1].split()[0] for rule in shell("iptables -S FORWARD").splitlines()[1:]]
         assert targets == ["DROP", *["ACCEPT"] * len(desired["FORWARD"]), *last]
         assert firewall.changes(shell("iptables -S"), desired) == []
@@ -155,3 +172,85 @@ def test_dns_works_beside_a_wildcard_server_and_is_restored(nft: Nft, tmp_path: 
             server.configure()
             assert "10.96.0.5" in shell(f"busybox nslookup -type=a web.d.svc.cluster.local {DNS}")
     assert claim.marked() == claim.Mark("id", "/data")
+
+
+def socket_behind(link: str, network: str, kind: socket.SocketKind) -> socket.socket:
+    """A socket at NETWORK.2:8080, in another namespace that has this one as its router."""
+    router = os.open(netns.OWN, os.O_RDONLY)
+    with netns.empty():
+        shell(f"ip link add eth0 up type veth peer name {link} netns /proc/{os.getpid()}/fd/{router}")
+        shell(f"ip address add {network}.2/24 dev eth0; ip route add default via {network}.1")
+        made = socket.socket(type=kind)
+    os.close(router)
+    shell(f"ip address add {network}.1/24 dev {link}; ip link set {link} up; sysctl net.ipv4.ip_forward=1")
+    made.bind((f"{network}.2", 8080))
+    made.settimeout(30)
+    return made
+
+
+def node_port_to(address: str, protocol: str) -> Elements:
+    service = Service("d", "web", cluster_addresses=("10.96.0.5",), ports=(ServicePort("", protocol, 80, 30080),))
+    endpoints = Slice("d", "a", "web", 4, (("", protocol, 8080),), (Endpoint(address),))
+    return elements_of(service, Backends({"a": endpoints}), {})
+
+
+def test_a_udp_flow_that_began_without_masquerading_gets_it(nft: Nft) -> None:
+    ServiceTable(nft, PODS).apply(Elements())
+    with socket_behind("eth1", "10.244.0", UDP) as pod, socket_behind("eth2", "198.51.100", UDP) as outside:
+        for source in ("10.244.0.2", "198.51.100.1"):
+            pod.sendto(b"x", outside.getsockname())
+            assert outside.recvfrom(1)[1][0] == source
+            MasqueradeTable(nft, "knarr0", PODS).configure(["10.244.0.0/24"])
+
+
+def test_a_udp_flow_that_began_without_its_node_port_reaches_it(nft: Nft) -> None:
+    MasqueradeTable(nft, "knarr0", PODS).configure(["10.244.0.0/24"])
+    with socket_behind("eth1", "10.244.0", UDP) as pod, socket_behind("eth2", "198.51.100", UDP) as client:
+        client.connect(("198.51.100.1", 30080))
+        client.send(b"1")
+        with pytest.raises(ConnectionRefusedError):
+            client.recv(1)
+        ServiceTable(nft, PODS).apply(node_port_to("10.244.0.2", "udp"))
+        client.send(b"2")
+        assert pod.recv(1) == b"2"
+
+
+def test_the_firewall_passes_a_node_port_whose_endpoint_is_another_host(nft: Nft) -> None:
+    shell("iptables -P FORWARD DROP")
+    firewall.apply(firewall.matches(PODS, "knarr0", "", ""), PODS)
+    ServiceTable(nft, PODS).apply(node_port_to("203.0.113.2", "tcp"))
+    with socket_behind("eth1", "203.0.113", TCP) as server, socket_behind("eth2", "198.51.100", TCP) as client:
+        server.listen()
+        assert client.connect_ex(("198.51.100.1", 30080)) == 0
+
+
+def test_a_host_that_denies_outgoing_traffic_reaches_its_pods() -> None:
+    shell("iptables -P OUTPUT DROP; iptables -P INPUT DROP")
+    firewall.apply(firewall.matches(PODS, "knarr0", "", ""), PODS)
+    with socket_behind("eth1", "10.244.0", TCP) as pod, socket.socket() as host:
+        pod.listen()
+        host.settimeout(30)
+        assert host.connect_ex(pod.getsockname()) == 0
+
+
+def test_each_flushed_chain_of_a_host_port_is_restored(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("knarr.network.host_ports.TEARDOWN_SECONDS", 0.0)
+    result = {
+        "cniVersion": "0.4.0",
+        "interfaces": [{"name": "eth0", "mac": "", "sandbox": "/unused"}] * 3,
+        "ips": [{"version": "4", "interface": 2, "address": "192.0.2.2/24", "gateway": "192.0.2.1"}],
+    }
+    pod = attachment_of("abc", {"result": result, "ports": [{"hostPort": 81, "containerPort": 80, "protocol": "tcp"}]})
+    ports = HostPorts("knarr0", AgentConfig.cni_bin_dirs)
+    ports.repair([pod])
+    before = shell("iptables -t nat -S")
+    assert "192.0.2.2:80" in before
+    for chain in {rule.split()[1] for rule in before.splitlines() if rule.startswith("-A")}:
+        shell(f"iptables -t nat -F {chain}")
+        ports.repair([pod])
+        assert shell("iptables -t nat -S") == before, chain
+    caplog.clear()
+    ports.repair([pod])
+    assert not caplog.messages

@@ -9,7 +9,7 @@ It uses netlink, in the network namespace of the current thread. Source: kube-pr
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from knarr.network.netlink import ACK, DUMP, NESTED, attribute, attributes, connect, request
@@ -21,6 +21,7 @@ Targets = dict[Address, set[Address]]
 UDP = 17
 GET, DELETE = 0x101, 0x102
 ORIGINAL, REPLY = 1, 2  # tuples of a flow
+STATUS, SEEN_REPLY, SOURCE_NAT = 3, 0x2, 0x10  # an attribute of a flow, and its bits
 IP, PROTO = 1, 2  # parts of a tuple
 SOURCE, DESTINATION = 1, 2  # addresses of IP
 NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
@@ -29,11 +30,14 @@ NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
 @dataclass(frozen=True, slots=True)
 class Flow:
     """sent_to: the client's destination; answered_by: the chosen endpoint, or the same if there was none. original: the
-    attribute that identifies the flow for the kernel."""
+    attribute that identifies the flow for the kernel. stranded: it has had no reply and is not masqueraded, like a flow
+    that began while our rules were missing."""
 
     sent_to: Address
     answered_by: Address
     original: bytes = b""
+    client: str = ""
+    stranded: bool = False
 
 
 def is_udp(key: str) -> bool:
@@ -60,15 +64,15 @@ def targets(maps: Mapping[str, Mapping[str, str]]) -> Targets:
 def stale(flow: Flow, wanted: Targets) -> bool:
     """Whether its endpoint no longer belongs to the Service that its client uses."""
     ends = wanted.get(flow.sent_to)
-    if ends is None and flow.answered_by != flow.sent_to:
+    if ends is None and (flow.answered_by != flow.sent_to or flow.stranded):
         ends = wanted.get(("", flow.sent_to[1]))
     return ends is not None and flow.answered_by not in ends
 
 
-def forget(wanted: Targets) -> int:
+def forget(is_stale: Callable[[Flow], bool]) -> int:
     """Delete the stale flows in the kernel; returns their number. Raises OSError."""
     with connect() as kernel:
-        found = [flow for flow in flows(request(kernel, GET, DUMP)) if stale(flow, wanted)]
+        found = [flow for flow in flows(request(kernel, GET, DUMP)) if is_stale(flow)]
         for flow in found:
             try:
                 list(request(kernel, DELETE, ACK, flow.original))
@@ -82,8 +86,9 @@ def flows(entries: Iterable[bytes]) -> Iterator[Flow]:
     for entry in entries:
         tuples = dict(attributes(entry))
         original, reply = _end(tuples[ORIGINAL], DESTINATION), _end(tuples[REPLY], SOURCE)
-        if original is not None and reply is not None:
-            yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]))
+        if original and reply and (client := _end(tuples[ORIGINAL], SOURCE)):
+            stranded = not int.from_bytes(tuples[STATUS]) & (SEEN_REPLY | SOURCE_NAT)
+            yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
 
 
 def _end(value: bytes, which: int) -> Address | None:

@@ -17,6 +17,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from knarr import _core
+from knarr.network.conntrack import stale
 from knarr.network.elements import Difference, Elements
 from knarr.network.links import LINK, ip, ip_json, links
 from knarr.network.nft import Nft, Table, forget_flows
@@ -45,7 +46,8 @@ class DnsTable(Table):
 """)
 
     def changed(self, changes: Difference, wanted: Elements) -> None:
-        forget_flows({(self._address, PORT): {(self._address, self._port)}})
+        targets = {(self._address, PORT): {(self._address, self._port)}}
+        forget_flows(lambda flow: stale(flow, targets))
 
 
 class ClusterDns:

@@ -54,7 +54,6 @@ class Enforcer:
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: set[asyncio.Event] = set()
-        self._removed = False
         self._own_network = own_network
         self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
         self.pods = Watch(client, PODS, record, changed, state.put_pod, state.remove_pod, known_of)
@@ -121,7 +120,7 @@ class Enforcer:
             rules = self._state.settle()
             ports = port_elements(self._local.attachments(), rules.maps.get(INGRESS, {}))
             await asyncio.to_thread(self._apply, rules, ports)
-        elif not self._removed:
+        else:
             await asyncio.to_thread(self._remove)
         for applied in waiting:
             applied.set()
@@ -133,15 +132,13 @@ class Enforcer:
         return pod_at(item if item["metadata"]["uid"] == meta["uid"] else local.pod, local.address, here=True)
 
     def _apply(self, rules: Elements, ports: Elements) -> None:
-        self._removed = False
         if touched := self._table.apply(rules) + self._ports.apply(ports):
             log.info("network policies applied: %d elements changed", touched)
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
 
     def _remove(self) -> None:
-        self._table.remove()
-        self._ports.remove()
-        self._removed = True
+        self._table.keep_removed()
+        self._ports.keep_removed()
 
 
 def known_of(pod: dict[str, Any]) -> dict[str, Any]:

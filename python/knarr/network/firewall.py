@@ -10,15 +10,17 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Mapping, Sequence
+from functools import cache
 
 from knarr.kits.paths import short_id
 from knarr.network import docker
 from knarr.network.elements import MASQUERADE
 from knarr.network.links import iptables, run
+from knarr.network.nft import Nft
 
 log = logging.getLogger("knarr.network")
 
-CHAINS = ("INPUT", "FORWARD")
+CHAINS = ("INPUT", "FORWARD", "OUTPUT")
 OURS = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
 """Rules are recognized by a hash in their comment, because iptables does not list them as they were written."""
 DEFAULT_DENY = re.compile(r'-A \S+ (-m comment --comment ("[^"]*"|\S+) )?-j (DROP|REJECT|ufw-after-\S+)( |$)')
@@ -40,7 +42,10 @@ def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) 
             f"-s {cluster_cidr}",
             f"-d {cluster_cidr}",
             f"-m mark --mark {MASQUERADE:#x}/{MASQUERADE:#x}",  # a node port whose endpoint is not in the pod network
+            # Only the first packet of such a connection has the mark.
+            "-m conntrack --ctstate DNAT -m conntrack --ctstate RELATED,ESTABLISHED",
         ],
+        "OUTPUT": [f"-d {cluster_cidr}"],  # probes and webhooks
     }
 
 
@@ -70,6 +75,19 @@ def apply(desired: Matches, cluster_cidr: str) -> None:
     _commit(changes(listed, desired))
     if f"-N {docker.CHAIN}\n" in listed:
         docker.let_through(cluster_cidr)
+
+
+def repair(nft: Nft, desired: Matches, cluster_cidr: str) -> None:
+    """Like `apply`, for repeated calls with the same arguments. Only nftables announces its changes."""
+    if _uses_nftables():
+        nft.check_if_changed("ip filter", lambda: apply(desired, cluster_cidr))
+    else:
+        apply(desired, cluster_cidr)
+
+
+@cache
+def _uses_nftables() -> bool:
+    return "nf_tables" in iptables("--version").stdout
 
 
 def remove() -> None:

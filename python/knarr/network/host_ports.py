@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
+import re
 import shutil
 import time
 from collections.abc import Sequence
@@ -16,8 +17,23 @@ log = logging.getLogger("knarr.network")
 
 PLUGIN = {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True}
 CNI_VERSION = "0.4.0"
+SHARED_JUMPS = {
+    ("PREROUTING", "CNI-HOSTPORT-DNAT"),
+    ("OUTPUT", "CNI-HOSTPORT-DNAT"),
+    ("POSTROUTING", "CNI-HOSTPORT-MASQ"),
+    ("CNI-HOSTPORT-MASQ", "MASQUERADE"),
+    ("CNI-HOSTPORT-SETMARK", "MARK"),
+}
+"""Chain and target of the plugin's rules that all pods need."""
 TEARDOWN_SECONDS = 1.0
 """A sandbox that is being stopped loses its rules first, and usually its link within this time."""
+
+
+def intact_sandboxes(listed: str) -> set[str]:
+    """The ids of the sandboxes whose chain is reached and has a destination, given `iptables -t nat -S`."""
+    jumps = set(re.findall(r"^-A (\S+) (?:.* )?-j (\S+)", listed, re.MULTILINE))
+    entries = re.findall(r'id: \\"(\w+)\\".* -j (\S+)', listed) if jumps >= SHARED_JUMPS else []
+    return {sandbox_id for sandbox_id, chain in entries if (chain, "DNAT") in jumps}
 
 
 class HostPorts:
@@ -39,9 +55,8 @@ class HostPorts:
         listed = iptables("-t", "nat", "-S")
         if listed.returncode:
             raise OSError(f"iptables: {listed.stderr.strip()}")
-        callers = {line.split()[1] for line in listed.stdout.splitlines() if " -j CNI-HOSTPORT-" in line}
-        called = callers >= {"PREROUTING", "OUTPUT", "POSTROUTING"}
-        missing = [each for each in desired.values() if not called or each.sandbox_id not in listed.stdout]
+        intact = intact_sandboxes(listed.stdout)
+        missing = [each for each in desired.values() if each.sandbox_id not in intact]
         if missing:
             time.sleep(TEARDOWN_SECONDS)
         for each in missing:

@@ -11,8 +11,9 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Sequence
 
-from knarr.network.elements import Elements
-from knarr.network.nft import Nft, Table
+from knarr.network.conntrack import Flow
+from knarr.network.elements import Difference, Elements
+from knarr.network.nft import Nft, Table, forget_flows
 from knarr.network.routes import TUNNEL
 
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
@@ -63,6 +64,15 @@ class MasqueradeTable(Table):
 
     def base(self) -> list[str]:
         return [rules(self.name, self._cidrs, self._cluster_cidr)]
+
+    def changed(self, changes: Difference, wanted: Elements) -> None:
+        """A UDP flow that left the pod network while the table was missing would never be masqueraded."""
+        pods = ipaddress.ip_network(self._cluster_cidr)
+
+        def leaves(flow: Flow) -> bool:
+            return ipaddress.ip_address(flow.client) in pods and ipaddress.ip_address(flow.answered_by[0]) not in pods
+
+        forget_flows(lambda flow: flow.stranded and leaves(flow))
 
     def configure(self, cidrs: Sequence[str]) -> None:
         """Raises NftError."""

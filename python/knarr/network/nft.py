@@ -12,8 +12,8 @@ import ctypes.util
 import logging
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
-from functools import cache, cached_property
+from collections.abc import Callable, Iterable
+from functools import cache, cached_property, partial
 
 from knarr.network import conntrack, netlink
 from knarr.network.elements import MASQUERADE, NUMBER, Chain, Difference, Elements, difference
@@ -89,6 +89,19 @@ class Nft:
         """Delete a table ("ip knarr") if it exists. The kernel need not support its family."""
         if f"table {table}" in self.run("list tables").splitlines():
             self.run(f"table {table}\ndelete table {table}")
+
+    def check_if_changed(self, table: str, check: Callable[[], None]) -> None:
+        """Call `check`, unless it has succeeded since the table last changed. Listing large rule sets is expensive."""
+        with LOCK:
+            if self.monitor.is_intact(table):
+                return
+            self.monitor.set_intact(table, True)
+        try:
+            check()
+        except BaseException:
+            with LOCK:
+                self.monitor.set_intact(table, False)
+            raise
 
     def close(self) -> None:
         with LOCK:
@@ -180,7 +193,13 @@ class Table(ABC):
     def remove(self) -> None:
         """Delete the table. Does nothing if it does not exist."""
         self.nft.remove(self.qualified_name)
-        self.loaded = False
+        self.loaded, self._applied = False, None
+
+    def keep_removed(self) -> None:
+        """Like `remove`, but cheap to repeat. A firewall reload can bring back a saved copy of the table."""
+        if self._applied is not None:
+            self.remove()
+        self.nft.check_if_changed(self.qualified_name, self.remove)
 
 
 class ServiceTable(Table):
@@ -202,15 +221,15 @@ class ServiceTable(Table):
         if not any(map(conntrack.is_udp, keys)):
             return
         gone = {key: set[conntrack.Address]() for key in conntrack.targets(self.maps)}
-        forget_flows(gone | conntrack.targets(wanted.maps))
+        forget_flows(partial(conntrack.stale, wanted=gone | conntrack.targets(wanted.maps)))
 
 
-def forget_flows(targets: conntrack.Targets) -> None:
-    """Delete the UDP flows that lead elsewhere. New flows work even if that fails."""
+def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
+    """Delete stale UDP flows. New flows work even if that fails."""
     try:
-        conntrack.forget(targets)
+        conntrack.forget(is_stale)
     except OSError as error:
-        log.warning("could not delete flows to removed endpoints: error=%s", error)
+        log.warning("could not delete stale flows: error=%s", error)
 
 
 class PolicyTable(Table):

@@ -39,9 +39,12 @@ class Monitor:
         self._announcements.setblocking(False)
 
     def is_intact(self, table: str) -> bool:
-        """Whether we have loaded the table, and nobody else has changed it since."""
+        """Whether we have loaded or checked the table, and nobody else has changed it since."""
         self._invalidate(self._transactions())
         return table in self._intact
+
+    def set_intact(self, table: str, intact: bool) -> None:
+        (self._intact.add if intact else self._intact.discard)(table)
 
     @contextmanager
     def own_transaction(self, table: str, replaces: bool) -> Iterator[None]:

@@ -55,6 +55,7 @@ class NodeNetwork:
     ) -> None:
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
+        self._tables = tables
         self._local = LocalPods(pods, config.cni_dir)
         self._dns = dns.ClusterDns(config.cluster_domain, config.resolv_conf, address, tables) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
@@ -97,7 +98,7 @@ class NodeNetwork:
         config = self._config
         link = config.bridge if config.own_network else ""
         desired = firewall.matches(config.cluster_cidr, link, config.dns_address, config.api_address)
-        await asyncio.to_thread(firewall.apply, desired, config.cluster_cidr)
+        await asyncio.to_thread(firewall.repair, self._tables, desired, config.cluster_cidr)
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # before that, it would deny that existing Services exist
