@@ -243,6 +243,9 @@ class Containerd:
             f"root = {q(root)}",
             f"state = {q(state)}",
             f"disabled_plugins = {q(DISABLED_PLUGINS)}",
+            # At its start, containerd kills the containers of a shim that responds late. The defaults are 2 to 5 s.
+            "[timeouts]",
+            *(f'  "io.containerd.timeout.{name}" = "20s"' for name in ("shim.load", "shim.cleanup", "task.state")),
             "[grpc]",
             f"  address = {q(str(self.socket))}",
             "[ttrpc]",
