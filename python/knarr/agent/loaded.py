@@ -15,6 +15,7 @@ import json
 import logging
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -43,6 +44,7 @@ NAMESPACE, LIST = "kube-system", "knarr-images"
 EXPORTS_MAX = 4
 """How many nodes are served at the same time; others ask another node, or retry."""
 RETRY_FIRST, RETRY_LAST = 1.0, 30.0
+CHECK_SECONDS = 30.0
 STALL_SECONDS = 120.0
 """How long a download that has begun may deliver nothing."""
 
@@ -145,6 +147,7 @@ class LoadedImages:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run())
             tasks.create_task(self._transfers.run())
+            tasks.create_task(self._notice_removals())
             await informer.synced.wait()
             backoff = Backoff(RETRY_FIRST, RETRY_LAST)
             while True:
@@ -157,6 +160,16 @@ class LoadedImages:
                         await self._changed.wait()
                 except TimeoutError:
                     continue
+
+    async def _notice_removals(self) -> None:
+        """Fetch an image again after a command such as `docker image prune` has removed it. One that was replaced is
+        left alone: `knarr image` does that just before it changes the list."""
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            desired = {name for name, entry in self._entries.items() if entry.is_for(self._node)}
+            with suppress(AgentError):  # the Node reports a runtime that is down
+                if desired and not desired.issubset(await self._store.present()):
+                    self._changed.set()
 
     def _listed(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
         found = entries(None if event == "DELETED" else config_map)

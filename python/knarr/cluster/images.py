@@ -25,6 +25,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
+from knarr.kits.references import is_reference
 
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LOOK_SECONDS = 0.2
@@ -50,21 +51,26 @@ def load(config: Config, source: str, nodes: Sequence[str], say: Say) -> None:
 
 
 async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say) -> None:
+    # Check first: loading replaces this node's copy of a listed image, which may be the only one.
+    async with administrator(config) as client:
+        if unknown := set(nodes) - {node["metadata"]["name"] for node in await nodes_of(client)}:
+            raise Refusal(f"there is no node {min(unknown)}", "`kubectl get nodes` shows them")
     store = store_of(node_config(config.data_dir, config.node_name, config.cri or "", config.docker_endpoint))
     try:
         digests = await store.load(archive, Progress(size, say))
     finally:
         await store.close()
-    await spread(config, [Entry(name, digest, size, tuple(nodes)) for name, digest in digests.items()], say)
+    tagged = {name: digest for name, digest in digests.items() if is_reference(name) and "@" not in name}
+    if tagged:
+        await spread(config, [Entry(name, digest, size, tuple(nodes)) for name, digest in tagged.items()], say)
+    if others := ", ".join(sorted(digests.keys() - tagged.keys())):
+        hint = "save the image as NAME:TAG, with a lowercase name and no digest"
+        raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
 
 
 async def spread(config: Config, made: list[Entry], say: Say) -> None:
     """Add images to the list and wait for the nodes."""
     async with administrator(config) as client:
-        known = {node["metadata"]["name"] for node in await nodes_of(client)}
-        for name in made[0].nodes:
-            if name not in known:
-                raise Refusal(f"there is no node {name}", "`kubectl get nodes` shows them")
         await write(client, {entry.key: entry.text() for entry in made})
         for entry in made:
             away = await wait_for_nodes(entry, lambda: nodes_of(client), say)

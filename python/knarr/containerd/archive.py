@@ -19,6 +19,7 @@ import re
 import shutil
 import tarfile
 import tempfile
+import zlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,6 +35,7 @@ INDEXES = ("application/vnd.oci.image.index.v1+json", f"{DOCKER}distribution.man
 DOCUMENT_BYTES_MAX = 8 << 20
 """The largest manifest or configuration; containerd's own limit."""
 COMPRESSED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
+ZSTD = b"\x28\xb5\x2f\xfd"
 PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The architectures whose images a machine runs, its own first."""
 SAVE = "create one with `docker save NAME:TAG`"
@@ -150,6 +152,8 @@ class Archive:
         if (made_for := config.get("architecture", "")) not in processors():
             raise self._foreign(name, made_for)
         layers = tuple(document["layers"])
+        if len(layers) != len(config["rootfs"]["diff_ids"]):
+            raise self._broken(f"the manifest and the configuration of {name} have different numbers of layers")
         for layer in layers:
             if layer["digest"] not in self.blobs or self.blobs[layer["digest"]].size != layer["size"]:
                 raise self._broken(f"layer {layer['digest']} is missing")
@@ -216,12 +220,14 @@ def read(path: Path) -> Archive:
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes it)
     try:
         start = os.pread(file.fileno(), 8, 0)
+        if start.startswith(ZSTD):
+            raise ArchiveError(f"{path} is compressed with zstd, which is not supported", "unpack it with `zstd -d`")
         for magic, opened in COMPRESSED.items():
             if start.startswith(magic):
                 file = _unpacked(file, opened)
         archive = Archive(file, str(path))
         archive.fill()
-    except (tarfile.TarError, EOFError, lzma.LZMAError, ValueError, LookupError, TypeError, AttributeError) as error:
+    except (tarfile.TarError, EOFError, ValueError, LookupError, TypeError, AttributeError) as error:
         file.close()
         raise ArchiveError(f"{path} is not an image archive: {error or 'it is empty'}", SAVE) from None
     except BaseException:
@@ -233,8 +239,14 @@ def read(path: Path) -> Archive:
 def _unpacked(file: IO[bytes], opened: Any) -> IO[bytes]:
     """A temporary file with the contents of a compressed one: blobs are read at their places."""
     unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes it)
-    with file, opened(file) as stream:
-        shutil.copyfileobj(stream, unpacked, 1 << 20)
+    try:
+        with file, opened(file) as stream:
+            shutil.copyfileobj(stream, unpacked, 1 << 20)
+    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
+        unpacked.close()
+        if isinstance(error, OSError) and error.errno:  # without one, it is how gzip and bz2 report bad data
+            raise
+        raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
     unpacked.seek(0)  # also writes what is buffered
     return unpacked
 

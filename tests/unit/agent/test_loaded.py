@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from itertools import chain, repeat
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -102,3 +103,23 @@ async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
     errors = {name: each.error for name, each in transfers_of(await asyncio.wait_for(patches.get(), 60)).items()}
     reporting.cancel()
     assert errors == {"r.io/big:1": "the disk is full", "r.io/stalls:1": "peer: the download stalled"}
+
+
+async def test_an_image_that_another_program_removed_is_fetched_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("knarr.agent.loaded.CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("knarr.agent.loaded.Informer", lambda *_args, **_options: AsyncMock())
+    entry, store, asked = Entry("r.io/web:1", "sha256:1"), AsyncMock(), asyncio.Event()
+    store.present.side_effect = chain([{entry.name: entry.digest}], repeat({}))
+    store.image_id.return_value = entry.digest
+
+    async def peers() -> list[str]:
+        asked.set()
+        return []
+
+    images = LoadedImages(AsyncMock(), "n", store, tmp_path, peers, AsyncMock(), AsyncMock())
+    images._listed("ADDED", {"data": {entry.key: entry.text()}}, None)
+    running = asyncio.create_task(images.run())
+    assert await asyncio.wait_for(asked.wait(), 60)
+    running.cancel()

@@ -6,9 +6,10 @@ from __future__ import annotations
 import functools
 import json
 from collections.abc import Iterable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent.image_transfers import ANNOTATION, Transfer
@@ -65,3 +66,19 @@ def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatc
     with pytest.raises(Refusal, match="the command `docker` is not installed") as caught:
         builders.build(Mock(), str(tmp_path), "web:1", (), print)
     assert "docker-cli" in caught.value.hint
+
+
+async def test_unknown_nodes_and_names_that_no_node_can_report_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    store, spread = AsyncMock(), AsyncMock()
+    store.load.return_value = dict.fromkeys((WEB.name, "r.io/Web:1", f"r.io/web@sha256:{'0' * 64}"), WEB.digest)
+    monkeypatch.setattr(images, "administrator", lambda _config: nullcontext())
+    monkeypatch.setattr(images, "nodes_of", AsyncMock(return_value=[node()]))
+    monkeypatch.setattr(images, "node_config", Mock())
+    monkeypatch.setattr(images, "store_of", lambda _config: store)
+    monkeypatch.setattr(images, "spread", spread)
+    with pytest.raises(Refusal, match="there is no node n2"):
+        await images._load(Mock(), Path(), 0, ["n2"], print)
+    store.load.assert_not_called()
+    with pytest.raises(Refusal, match=r"Web:1, r\.io/web@sha256:0+ was loaded on this node only"):
+        await images._load(Mock(), Path(), 0, [], print)
+    assert spread.call_args.args[1] == [WEB]

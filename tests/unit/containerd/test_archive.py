@@ -121,6 +121,10 @@ def test_what_cannot_be_loaded_is_refused(tmp_path: Path) -> None:
     refused(b"", "is not an image archive")
     refused(b"no tar", "is not an image archive")
     refused(gzip.compress(b"no tar"), "is not an image archive")
+    packed = gzip.compress(good)
+    for damaged in (packed[:-20], packed[:-8] + bytes(8), packed[:10] + b"\xff" * 40, b"BZh9 no bzip2"):
+        refused(damaged, "wrong.tar is damaged")
+    refused(b"\x28\xb5\x2f\xfd", "is compressed with zstd")
     refused(good[:700], "is not an image archive")
     refused(tar(tmp_path / "x.tar", {"other.json": b"{}"}).read_bytes(), "is not an image archive")
     refused(saved(tmp_path, architecture="s390x").read_bytes(), f"is for s390x, and this machine is {HERE}")
