@@ -45,6 +45,7 @@ NOT_READY_POLL_SECONDS = 0.2
 RUNTIME_SECONDS = 30.0
 """A runtime that takes longer to report its status is down."""
 IMAGES_MAX = 50
+"""Loaded images are listed even beyond this, because `knarr image load` waits for them."""
 TASKS_FAILING = "TasksFailing"
 STATUS_TASK = "node-status"
 FAILURES_SHOWN_MAX, REASON_LENGTH_MAX = 10, 500
@@ -221,7 +222,7 @@ class NodeStatus:
             try:
                 async with asyncio.timeout(RUNTIME_SECONDS):
                     info = await self.runtime.info()
-                    images = sorted(await self.runtime.images(), key=self._rank)[:IMAGES_MAX]
+                    images = sorted(await self.runtime.images(), key=self._rank)[: max(IMAGES_MAX, len(self._loaded))]
                 if not info.ready:
                     not_ready = f"container runtime is not ready: {info.message}"
                 elif not info.network_ready and not not_ready:

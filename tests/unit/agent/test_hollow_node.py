@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from grpc import StatusCode
 from grpc.aio import AioRpcError, Metadata
-from knarr.agent.runtime import RuntimeCallError, SandboxSpec
+from knarr.agent.runtime import Image, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.grpc import translate
 
 from tests.cluster.agent.node import NODE, TestNode
@@ -239,3 +240,12 @@ async def test_a_pod_runs_in_what_its_class_names_or_not_at_all(
         )
         assert {("plain", ""), ("p", "gvisor"), ("q", "unknown")} == set(asked)
         assert not any(node.ready(name) for name in "qrs")
+
+
+async def test_the_node_lists_every_loaded_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    images = [Image(id=f"sha256:{n}", tags=(f"web:{n}",), digests=(), size=1) for n in range(60)]
+    async with TestNode(tmp_path, "hollow") as node:
+        assert node.agent is not None
+        monkeypatch.setattr(node.agent.runtime, "images", AsyncMock(return_value=images))
+        await node.agent.node.tell_loaded({image.tags[0]: f"web@{image.id}" for image in images})
+        assert len(node.agent.node.node["status"]["images"]) == 60
