@@ -56,7 +56,7 @@ total_ms=0 bin=/usr/lib/knarr/bin
 step "install the package" sh deploy/install.sh "$package"
 trap '$bin/knarr down --purge --data-dir "$scratch/data" >/dev/null' EXIT
 trap 'exit 130' INT TERM
-step "start the cluster" $bin/knarr up --detach --data-dir "$scratch/data"
+step "start the cluster" $bin/knarr up --detach --config /dev/null --data-dir "$scratch/data"
 step "build the image" $bin/python deploy/images/build.py "$scratch/images.tar"
 step "deploy the example and fetch its page" $bin/python deploy/show.py --data-dir "$scratch/data" --images "$scratch/images.tar"
 report "package to served page" $total_ms

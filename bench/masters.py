@@ -57,7 +57,7 @@ class Host:
         """Start it with this command. Returns the seconds until its node is Ready, and the output."""
         where = ("--node-name", self.name, "--node-ip", self.address, "--port", str(self.port), "--runtime", "hollow")
         began = time.perf_counter()
-        said = self.knarr(*arguments, *where)
+        said = self.knarr(*arguments, *where, "--config=/dev/null")
         return time.perf_counter() - began, said
 
     def connect(self) -> Connection:

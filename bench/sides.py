@@ -22,6 +22,8 @@ from bench.servers import free_port
 ROOT = Path(__file__).parents[1]
 IMAGES = ROOT / ".cache" / "images.tar"
 READY_SECONDS_MAX = 60.0
+# Only where it is needed, because the older versions that are compared lack the flag.
+IGNORE_HOST_CONFIG = ["--config=/dev/null"] if os.path.exists("/etc/knarr/config.yaml") else []
 
 
 class Unavailable(Exception):
@@ -151,7 +153,7 @@ class Knarr(Side):
         started = subprocess.Popen(
             [self.command, "up", "--detach", "--data-dir", self.folder, "--node-ip", self.address, "--port",
              str(self.port), "--runtime", "cri" if node else "hollow", "--node-name", "bench",
-             *self.flags],
+             *IGNORE_HOST_CONFIG, *self.flags],
             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
         )  # fmt: skip
         try:

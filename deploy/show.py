@@ -47,8 +47,9 @@ async def main(config: Config) -> None:
             await client.apply(RESOURCES[kind], name, body, NAMESPACE, field_manager=MANAGER, force=True)
             say(f"applied {kind.lower()}/{name}")
         await waited("the Deployment's pods are available", lambda: available(client))
-        page = await page_through_dns(client)
-        say("the page, fetched by a pod from http://hello.default.svc.cluster.local/")
+        service_url = f"http://hello.{NAMESPACE}.svc.{config.cluster_domain}/"
+        page = await page_through_dns(client, service_url)
+        say(f"the page, fetched by a pod from {service_url}")
         port = (await client.get(RESOURCES["Service"], "hello", NAMESPACE))["spec"]["ports"][0]["nodePort"]
         url = f"http://{bracketed(config.node_ip)}:{port}/"
         if await page_from_host(url) != page:
@@ -109,7 +110,7 @@ def obstacles(pod: dict[str, Any]) -> list[str]:
     return [cause["reason"] for cause in causes if cause]
 
 
-async def page_through_dns(client: HttpClient) -> str:
+async def page_through_dns(client: HttpClient, url: str) -> str:
     """The page that a pod gets under the Service's DNS name. A visitor pod fetches it and prints it to its log.
 
     The visitor is not one of the Service's pods: a pod that reaches itself takes another path through the kernel.
@@ -119,7 +120,7 @@ async def page_through_dns(client: HttpClient) -> str:
     # Each attempt may take longer than the last, for slow hosts. Only the last one's output goes to the log.
     command = (
         "for seconds in $(seq 2 15); do"
-        " timeout $seconds wget -q -O - http://hello.default.svc.cluster.local/ >/tmp/out 2>&1 && exec cat /tmp/out;"
+        f" timeout $seconds wget -q -O - {url} >/tmp/out 2>&1 && exec cat /tmp/out;"
         " sleep 1; done 2>/dev/null; cat /tmp/out; exit 1"
     )
     await client.create(

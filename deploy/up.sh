@@ -15,6 +15,7 @@ build
 
 local_images
 
+data_dir=${DATA_DIR:-/var/lib/knarr}
 say "starting the cluster"
-.venv/bin/knarr up --detach ${RUNTIME:+--runtime "$RUNTIME"} ${DATA_DIR:+--data-dir "$DATA_DIR"}
-exec .venv/bin/python deploy/show.py ${DATA_DIR:+--data-dir "$DATA_DIR"} --images $images
+.venv/bin/knarr up --detach ${RUNTIME:+--runtime "$RUNTIME"} --data-dir "$data_dir"
+exec .venv/bin/python deploy/show.py --data-dir "$data_dir" --images $images

@@ -124,7 +124,7 @@ def up(data_dir: Path, images: Path) -> None:
 
 
 def named(host: Host, verb: str, *arguments: str) -> str:
-    said = host.knarr(verb, "--node-name", host.name, "--node-ip", host.address, *arguments)
+    said = host.knarr(verb, "--node-name", host.name, "--node-ip", host.address, "--config=/dev/null", *arguments)
     say(f"{host.name} is Ready")
     return said
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import re
 import sys
-import time
 from pathlib import Path
 
 from clusters import ROOT, Done, run
@@ -22,16 +21,16 @@ def show(real: HostCluster, images: Path) -> Done:
 
 
 def test_the_example_is_served_shown_and_can_be_changed(real: HostCluster, images: Path) -> None:
+    pods = []
     for _ in range(2):
-        began = time.monotonic()
         done = show(real, images)
-        seconds = time.monotonic() - began
         assert done.code == 0, done.err
         assert f"<h1>{TEXT}</h1>" in done.out, done.out
         assert re.search(rf"^http://{re.escape(real.address)}:3\d{{4}}/$", done.out, re.MULTILINE), done.out
         assert re.search(r"^hello-\S+ +1/1 +Running", done.out, re.MULTILINE), done.out
         assert f"export KUBECONFIG={real.kubeconfig}" in done.out
-    assert seconds < 20, "the second time finds everything in place"
+        pods.append(real.ok("get", "pods", "-l", "app=hello", "-o", "name"))
+    assert pods[0] == pods[1], "the second time finds everything in place"
     assert TEXT not in real.ok("get", "deployment,service,pod", "-o", "yaml"), "the text stands in the ConfigMap only"
 
     unchanged = real.kubectl("apply", "-f", str(FILE))
