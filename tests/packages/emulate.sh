@@ -8,4 +8,5 @@ mount -t binfmt_misc none "$1/mnt"
 printf '%s\n' ":arm64:M:18:\\xb7\\x00::$(command -v qemu-aarch64-static):F" >"$1/mnt/register"
 mount -t proc proc "$1/proc"
 mount --rbind /dev "$1/dev"
-chroot "$@"
+# The default CPU has pointer authentication, which Debian uses and qemu emulates very slowly.
+QEMU_CPU=cortex-a72 chroot "$@"

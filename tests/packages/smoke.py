@@ -43,7 +43,7 @@ def check_pause(program: Path) -> None:
 
 def check_cluster(data_dir: Path) -> None:
     kubeconfig = data_dir / "admin.conf"
-    command("up", "--detach", "--runtime=hollow", "--node-ip=127.0.0.1", f"--data-dir={data_dir}")
+    command("up", "--detach", "--config=/dev/null", "--runtime=hollow", "--node-ip=127.0.0.1", f"--data-dir={data_dir}")
     try:
         command("create", "deployment", "web", "--image=web:1", "--replicas=3", f"--kubeconfig={kubeconfig}")
         command("rollout", "status", "deployment/web", "--timeout=300s", f"--kubeconfig={kubeconfig}")
