@@ -25,6 +25,7 @@ LEVELS = {
     "knarr-raft": 1,
     "knarr-stream": 1,
     "knarr-dns": 1,
+    "knarr-tls": 1,
     "knarr-store": 2,
     "knarr-pod": 2,
     "knarr-cel": 2,
@@ -55,6 +56,7 @@ IMPURE = {
     "knarr-sim",
     "knarr-py",
     "knarr-remote",
+    "knarr-tls",
 }
 FORBIDDEN_IN_PURE = {"tokio", "tokio-rustls", "hyper", "hyper-util", "rustls", "mio", "rand", "getrandom", "pyo3"}
 

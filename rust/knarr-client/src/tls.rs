@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use knarr_tls::{ServerVerifier, certified_key};
 use rustls::client::ResolvesClientCert;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
-use rustls::{CipherSuite, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{CipherSuite, ClientConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 
 use crate::{Config, Error};
@@ -43,7 +43,7 @@ impl Shown {
         let Some(leaf) = chain.first() else { return Err(wrong("the PEM text contains none".to_owned())) };
         refuse_expired(leaf)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong(format!("its key: {error}")))?;
-        let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| wrong(error.to_string()))?;
+        let certified = certified_key(chain, key).map_err(|error| wrong(error.to_string()))?;
         self.0.store(Some(Arc::new(certified)));
         Ok(())
     }
@@ -76,60 +76,20 @@ impl ResolvesClientCert for Shown {
     }
 }
 
-/// Accepts any server certificate (`insecure-skip-tls-verify`). The server still has to prove that it owns the key.
-#[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anyone {
-    fn verify_server_cert(
-        &self,
-        _leaf: &CertificateDer<'_>,
-        _chain: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
+fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
+    if config.insecure {
+        return Ok(ServerVerifier::insecure());
     }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
+    if config.ca.is_empty() {
+        return Ok(ServerVerifier::system());
     }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-fn roots(ca: &[u8]) -> Result<RootCertStore, Error> {
-    let mut store = RootCertStore::empty();
-    if ca.is_empty() {
-        // Some of a system's certificates are always odd; the others count.
-        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        return Ok(store);
-    }
-    for certificate in CertificateDer::pem_slice_iter(ca) {
-        let wrong = |why: String| Error::Config(format!("certificate-authority cannot be used: {why}"));
-        store.add(certificate.map_err(|e| wrong(e.to_string()))?).map_err(|e| wrong(e.to_string()))?;
-    }
-    if store.is_empty() {
+    let wrong = |why: String| Error::Config(format!("certificate-authority cannot be used: {why}"));
+    let trusted: Vec<CertificateDer<'static>> =
+        CertificateDer::pem_slice_iter(&config.ca).collect::<Result<_, _>>().map_err(|e| wrong(e.to_string()))?;
+    if trusted.is_empty() {
         return Err(Error::Config("certificate-authority contains no PEM certificate".to_owned()));
     }
-    Ok(store)
+    ServerVerifier::trusting(trusted).map_err(|error| wrong(error.to_string()))
 }
 
 /// The settings for HTTP (h2 preferred), and those for connections that are upgraded, which HTTP/2 cannot.
@@ -137,11 +97,7 @@ pub fn configs(config: &Config, shown: Arc<Shown>) -> Result<(Arc<ClientConfig>,
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Config(error.to_string()))?;
-    let builder = if config.insecure {
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(Anyone(provider())))
-    } else {
-        builder.with_root_certificates(roots(&config.ca)?)
-    };
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier(config)?));
     let mut plain = builder.with_client_cert_resolver(shown);
     let mut multiplexed = plain.clone();
     plain.alpn_protocols = vec![b"http/1.1".to_vec()];

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_base::{Clock, limits};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use knarr_tls::ServerVerifier;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
 
 /// etcd refuses connections that ask for a sign of life more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(6);
@@ -97,8 +100,8 @@ impl Options {
                 .keep_alive_timeout(CONNECT)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES);
-            if let Some(tls) = &tls {
-                endpoint = endpoint.tls_config(tls.clone()).map_err(wrong)?;
+            if let Some((config, verifier)) = &tls {
+                endpoint = endpoint.tls_config_with_verifier(config.clone(), verifier.clone()).map_err(wrong)?;
             }
             Ok((address.clone(), endpoint.connect_lazy()))
         };
@@ -107,15 +110,19 @@ impl Options {
 }
 
 impl TlsFiles {
-    fn load(&self) -> Result<ClientTlsConfig, ConnectError> {
+    fn load(&self) -> Result<(ClientTlsConfig, Arc<ServerVerifier>), ConnectError> {
         let read = |path: &Path| {
             std::fs::read(path).map_err(|error| ConnectError::File { path: path.to_owned(), why: error.to_string() })
         };
-        let mut config = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(&self.ca)?));
+        let malformed = |why: String| ConnectError::File { path: self.ca.clone(), why };
+        let trusted: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(&self.ca)?).collect();
+        let trusted = trusted.map_err(|error| malformed(error.to_string()))?;
+        let verifier = ServerVerifier::trusting(trusted).map_err(|error| malformed(error.to_string()))?;
+        let mut config = ClientTlsConfig::new();
         if let Some((certificate, key)) = &self.client {
             config = config.identity(Identity::from_pem(read(certificate)?, read(key)?));
         }
-        Ok(config)
+        Ok((config, Arc::new(verifier)))
     }
 }
 

@@ -1,0 +1,106 @@
+//! Loads and verifies the certificates of clients.
+
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, RootCertStore, SignatureScheme};
+use x509_parser::certificate::X509Certificate;
+
+use crate::{check_dates, handshake, has_signed, parse, version_1};
+
+/// A chain with its private key, for any version of X.509. Errors: either is malformed, or they do not match.
+pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
+    let key = ring::sign::any_supported_type(&key)?;
+    let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
+    let certified = parse(leaf)?.public_key().raw.to_vec();
+    if key.public_key().is_some_and(|public| public[..] != certified[..]) {
+        return Err(InconsistentKeys::KeyMismatch.into());
+    }
+    Ok(CertifiedKey::new(chain, key))
+}
+
+/// Verifies client certificates after the handshake instead of during it. So a client with an invalid one gets a 401,
+/// as in Kubernetes, and not a TLS alert. The handshake only proves that the client owns the certificate's key: the
+/// server must call [`ClientVerifier::verify`] before it believes the certificate.
+#[derive(Debug)]
+pub struct ClientVerifier {
+    standard: Arc<dyn ClientCertVerifier>,
+    authorities: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ClientVerifier {
+    /// Errors: there is no CA, or one is malformed.
+    pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+        let mut roots = RootCertStore::empty();
+        authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
+        let provider = Arc::new(ring::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let standard = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
+        Ok(Self { standard: standard.map_err(|error| Error::General(error.to_string()))?, authorities, algorithms })
+    }
+
+    /// True if the chain leads to a CA, is meant for clients, and is currently valid. A certificate of version 1 must
+    /// be signed by the CA itself.
+    pub fn verify(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let Some((leaf, intermediates)) = chain.split_first() else { return false };
+        let now = UnixTime::now();
+        self.standard.verify_client_cert(leaf, intermediates, now).is_ok()
+            || version_1(leaf).is_some_and(|leaf| check_dates(&leaf, now).is_ok() && self.has_issued(&leaf))
+    }
+
+    fn has_issued(&self, leaf: &X509Certificate<'_>) -> bool {
+        self.authorities.iter().filter_map(|authority| parse(authority).ok()).any(|authority| {
+            authority.subject().as_raw() == leaf.issuer().as_raw()
+                // Name constraints are not evaluated here, so a CA that has some does not count.
+                && matches!(authority.name_constraints(), Ok(None))
+                && has_signed(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, self.algorithms.all)
+        })
+    }
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.standard.root_hint_subjects()
+    }
+
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn verify_client_cert(
+        &self,
+        _leaf: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        handshake::verify_tls12(message, leaf, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        handshake::verify_tls13(message, leaf, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,99 @@
+//! Verifies the certificates of servers.
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+
+use crate::{check_dates, handshake, parse};
+
+/// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
+#[derive(Debug)]
+pub struct ServerVerifier {
+    /// None: any certificate is accepted.
+    roots: Option<RootCertStore>,
+    /// The roots as they were given. A server may present one of them as its own certificate.
+    trusted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerVerifier {
+    /// Trusts these certificates, and those that they have signed. Errors: one of them is malformed.
+    pub fn trusting(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+        let mut roots = RootCertStore::empty();
+        trusted.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
+        Ok(Self::new(Some(roots), trusted))
+    }
+
+    /// Trusts the CAs of the operating system, and ignores the malformed ones among them.
+    pub fn system() -> Self {
+        let trusted = rustls_native_certs::load_native_certs().certs;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(trusted.iter().cloned());
+        Self::new(Some(roots), trusted)
+    }
+
+    /// Accepts any certificate.
+    pub fn insecure() -> Self {
+        Self::new(None, Vec::new())
+    }
+
+    fn new(roots: Option<RootCertStore>, trusted: Vec<CertificateDer<'static>>) -> Self {
+        Self { roots, trusted, algorithms: ring::default_provider().signature_verification_algorithms }
+    }
+}
+
+/// A certificate that is trusted itself needs no chain, but its dates and purposes still apply.
+fn check_trusted_leaf(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
+    let leaf = parse(leaf)?;
+    check_dates(&leaf, now)?;
+    match leaf.extended_key_usage().map_err(|_| CertificateError::BadEncoding)? {
+        Some(usage) if !usage.value.server_auth && !usage.value.any => Err(CertificateError::InvalidPurpose.into()),
+        _ => Ok(()),
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        let parsed = ParsedCertificate::try_from(leaf)?;
+        if self.trusted.iter().any(|trusted| trusted[..] == leaf[..]) {
+            check_trusted_leaf(leaf, now)?;
+        } else {
+            verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
+        }
+        verify_server_name(&parsed, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        handshake::verify_tls12(message, leaf, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        handshake::verify_tls13(message, leaf, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
