@@ -10,6 +10,7 @@
 //!                               dns-version.ZONE      TXT, the version of the specification
 //! ```
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
@@ -44,6 +45,8 @@ pub enum Answer {
     Chase {
         reply: Vec<u8>,
         question: Vec<u8>,
+        /// The size of the largest response that the client accepts.
+        bytes_max: u16,
     },
     /// Not a name of ours.
     Forward,
@@ -64,9 +67,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     if request.metadata.message_type != MessageType::Query {
         return Answer::Drop;
     }
-    let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
-    reply.metadata.recursion_desired = request.metadata.recursion_desired;
-    reply.metadata.recursion_available = true;
+    let mut reply = response_to(&request);
     if request.metadata.op_code != OpCode::Query {
         return finish(reply, ResponseCode::NotImp, &request, transport);
     }
@@ -91,7 +92,6 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
         return Answer::Forward;
     };
     let found = follow(index, zone, found, kind, spin);
-    reply.add_query(question.clone());
     reply.metadata.authoritative = true;
     let soa = start_of_authority(zone);
     let code = match found {
@@ -117,15 +117,23 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
             let mut further = Message::new(request.metadata.id, MessageType::Query, OpCode::Query);
             further.metadata.recursion_desired = true;
             further.add_query(Query::query(target, kind));
-            further.to_vec().map_or(Answer::Reply(reply.clone()), |question| Answer::Chase { reply, question })
+            if request.edns.is_some() {
+                further.set_edns(own_edns());
+            }
+            let bytes_max = bytes_max(&request, transport);
+            further.to_vec().map_or(Answer::Reply(reply.clone()), |question| Answer::Chase {
+                reply,
+                question,
+                bytes_max,
+            })
         }
         (answer, _) => answer,
     }
 }
 
 /// `reply`, an alias, combined with an upstream server's response for the alias's target; only `reply` if that response
-/// is not usable.
-pub fn joined(reply: &[u8], upstream: &[u8]) -> Vec<u8> {
+/// is not usable. If records are missing or do not fit, the result is marked as truncated, and the client uses TCP.
+pub fn joined(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     let (Ok(mut whole), Ok(more)) = (Message::from_vec(reply), Message::from_vec(upstream)) else {
         return reply.to_vec();
     };
@@ -133,7 +141,27 @@ pub fn joined(reply: &[u8], upstream: &[u8]) -> Vec<u8> {
         return reply.to_vec();
     }
     whole.answers.extend(more.answers);
-    whole.to_vec().ok().filter(|joined| joined.len() <= usize::from(UDP_BYTES)).unwrap_or_else(|| reply.to_vec())
+    whole.metadata.truncation |= more.metadata.truncation;
+    encode(whole, bytes_max).unwrap_or_else(|| reply.to_vec())
+}
+
+/// SERVFAIL for a query that no upstream server has answered. It repeats the question: resolvers ignore a response
+/// without it, and wait for their timeout.
+pub fn server_failure(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    let request = Message::from_vec(query).ok()?;
+    match finish(response_to(&request), ResponseCode::ServFail, &request, transport) {
+        Answer::Reply(reply) => Some(reply),
+        _ => None,
+    }
+}
+
+/// A response with the request's id, flags and question.
+fn response_to(request: &Message) -> Message {
+    let mut reply = Message::response(request.metadata.id, request.metadata.op_code);
+    reply.metadata.recursion_desired = request.metadata.recursion_desired;
+    reply.metadata.recursion_available = true;
+    reply.queries.extend(request.queries.first().cloned());
+    reply
 }
 
 /// An alias within the zone, combined with the records of its target. Follows a few aliases.
@@ -260,34 +288,48 @@ fn start_of_authority(zone: &str) -> Option<Record> {
     Some(Record::from_rdata(origin, TTL, RData::SOA(soa)))
 }
 
-/// Encode it within the client's size limit. A response that is too long for a datagram is marked as truncated and has
-/// no records.
+/// Completes a response and encodes it within the client's size limit.
 fn finish(mut reply: Message, code: ResponseCode, request: &Message, transport: Transport) -> Answer {
     reply.metadata.response_code = code;
     if let Some(theirs) = &request.edns {
-        let mut edns = Edns::new();
-        edns.set_max_payload(UDP_BYTES_MAX);
-        edns.set_version(0);
         if theirs.version() > 0 {
             reply.metadata.response_code = ResponseCode::BADVERS;
         }
-        reply.set_edns(edns);
+        reply.set_edns(own_edns());
     }
-    let Ok(whole) = reply.to_vec() else { return Answer::Drop };
-    let room = request.edns.as_ref().map_or(UDP_BYTES, |edns| edns.max_payload().clamp(UDP_BYTES, UDP_BYTES_MAX));
-    if transport == Transport::Tcp || whole.len() <= usize::from(room) {
-        return Answer::Reply(whole);
+    encode(reply, bytes_max(request, transport)).map_or(Answer::Drop, Answer::Reply)
+}
+
+fn own_edns() -> Edns {
+    let mut edns = Edns::new();
+    edns.set_max_payload(UDP_BYTES_MAX);
+    edns.set_version(0);
+    edns
+}
+
+fn bytes_max(request: &Message, transport: Transport) -> u16 {
+    match (transport, &request.edns) {
+        (Transport::Tcp, _) => u16::MAX,
+        (Transport::Udp, Some(edns)) => edns.max_payload().clamp(UDP_BYTES, UDP_BYTES_MAX),
+        (Transport::Udp, None) => UDP_BYTES,
+    }
+}
+
+/// A response that is too long loses its additional records. If that is not enough, it is marked as truncated and has
+/// no records.
+fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
+    let fitting = |reply: &Message| reply.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(bytes_max));
+    if let Some(whole) = fitting(&reply) {
+        return Some(whole);
     }
     reply.additionals.clear();
-    if let Ok(shorter) = reply.to_vec()
-        && shorter.len() <= usize::from(room)
-    {
-        return Answer::Reply(shorter);
+    if let Some(shorter) = fitting(&reply) {
+        return Some(shorter);
     }
     reply.metadata.truncation = true;
     reply.answers.clear();
     reply.authorities.clear();
-    reply.to_vec().map_or(Answer::Drop, Answer::Reply)
+    reply.to_vec().ok()
 }
 
 /// FORMERR for a query with at least a valid header; no response to anything else.
@@ -311,14 +353,9 @@ fn address_data(address: IpAddr) -> RData {
     }
 }
 
-fn unique<T: PartialEq>(all: impl Iterator<Item = T>) -> Vec<T> {
-    let mut found: Vec<T> = Vec::new();
-    for each in all {
-        if !found.contains(&each) {
-            found.push(each);
-        }
-    }
-    found
+fn unique<T: Ord + Clone>(all: impl Iterator<Item = T>) -> Vec<T> {
+    let mut seen = BTreeSet::new();
+    all.filter(|each| seen.insert(each.clone())).collect()
 }
 
 fn rotated(addresses: &[IpAddr], spin: u32) -> impl Iterator<Item = &IpAddr> {

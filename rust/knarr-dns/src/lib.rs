@@ -17,5 +17,5 @@
 mod answer;
 mod index;
 
-pub use answer::{Answer, Transport, answer, joined};
+pub use answer::{Answer, Transport, answer, joined, server_failure};
 pub use index::{Endpoint, Index, Port, Service};

@@ -4,7 +4,7 @@
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use knarr_dns::{Answer, Endpoint, Index, Port, Service, Transport, answer, joined};
+use knarr_dns::{Answer, Endpoint, Index, Port, Service, Transport, answer, joined, server_failure};
 use proptest::prelude::*;
 
 const ZONE: &str = "cluster.local";
@@ -135,7 +135,7 @@ fn aliases_are_followed_inside_and_handed_on_outside() {
         "NoError; CNAME web.default.svc.cluster.local.; A 10.96.0.20",
     );
     let query = question("outside.default.svc.cluster.local.", RecordType::A).to_vec().expect("query");
-    let Answer::Chase { reply, question } = answer(&index(), ZONE, &query, Transport::Udp, 0) else {
+    let Answer::Chase { reply, question, bytes_max } = answer(&index(), ZONE, &query, Transport::Udp, 0) else {
         panic!("no chase")
     };
     let asked = Message::from_vec(&question).expect("question");
@@ -147,10 +147,50 @@ fn aliases_are_followed_inside_and_handed_on_outside() {
         60,
         data,
     ));
-    let whole = Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"))).expect("joined");
+    let whole = Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
     let texts: Vec<String> = whole.answers.iter().map(|r| r.data.to_string()).collect();
     assert_eq!(texts, ["example.org.", "192.0.2.1"]);
-    assert_eq!(joined(&reply, b"nonsense"), reply);
+    assert_eq!(joined(&reply, b"nonsense", bytes_max), reply);
+}
+
+#[test]
+fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
+    let resolve = |transport, edns: bool, addresses: u8, truncated: bool| {
+        let mut query = question("outside.default.svc.cluster.local.", RecordType::A);
+        if edns {
+            query.edns.insert(Edns::new()).set_max_payload(1232);
+        }
+        let answered = answer(&index(), ZONE, &query.to_vec().expect("query"), transport, 0);
+        let Answer::Chase { reply, question, bytes_max } = answered else { panic!("no chase") };
+        assert_eq!(Message::from_vec(&question).expect("question").edns.is_some(), edns);
+        let mut upstream = Message::response(7, OpCode::Query);
+        upstream.metadata.truncation = truncated;
+        for last in 0..addresses {
+            let data = RData::A(hickory_proto::rr::rdata::A::new(192, 0, 2, last));
+            upstream.add_answer(hickory_proto::rr::Record::from_rdata(
+                Name::from_ascii("example.org.").expect("name"),
+                60,
+                data,
+            ));
+        }
+        let whole =
+            Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
+        (whole.answers.len(), whole.metadata.truncation)
+    };
+    assert_eq!(resolve(Transport::Udp, false, 40, false), (0, true));
+    assert_eq!(resolve(Transport::Udp, true, 40, false), (41, false));
+    assert_eq!(resolve(Transport::Udp, true, 100, false), (0, true));
+    assert_eq!(resolve(Transport::Tcp, false, 100, false), (101, false));
+    assert_eq!(resolve(Transport::Udp, false, 0, true), (1, true));
+}
+
+#[test]
+fn a_server_failure_repeats_the_question() {
+    let query = question("example.org.", RecordType::A);
+    let failure = server_failure(&query.to_vec().expect("query"), Transport::Udp).expect("a response");
+    let failure = Message::from_vec(&failure).expect("a message");
+    assert_eq!((failure.metadata.id, failure.metadata.response_code), (7, ResponseCode::ServFail));
+    assert_eq!(failure.queries, query.queries);
 }
 
 #[test]
@@ -217,7 +257,8 @@ proptest! {
     #[test]
     fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         answer(&index(), ZONE, &bytes, Transport::Udp, 1);
-        joined(&bytes, &bytes);
+        joined(&bytes, &bytes, 512);
+server_failure(&bytes, Transport::Udp);
     }
 
     #[test]

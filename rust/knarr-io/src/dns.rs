@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use knarr_dns::{Answer, Index, Transport, answer, joined};
+use knarr_dns::{Answer, Index, Transport, answer, joined, server_failure};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -160,13 +160,13 @@ impl Shared {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
         let _slot = self.forwarding.try_acquire().ok()?;
         match wanting {
-            Answer::Chase { reply, question } => match self.ask_upstream(&question, transport).await {
-                Some(more) => Some(joined(&reply, &more)),
+            Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
+                Some(more) => Some(joined(&reply, &more, bytes_max)),
                 None => Some(reply),
             },
             _ => match self.ask_upstream(query, transport).await {
                 Some(reply) => Some(reply),
-                None => server_failure(query),
+                None => server_failure(query, transport),
             },
         }
     }
@@ -220,13 +220,4 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
     framed.extend_from_slice(&(message.len() as u16).to_be_bytes());
     framed.extend_from_slice(message);
     stream.write_all(&framed).await
-}
-
-/// A SERVFAIL response: the query's own header and question with this code.
-fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
-    let mut reply = query.get(..12)?.to_vec();
-    reply[2] |= 0x80;
-    reply[3] = 0x80 | 2;
-    reply[4..12].fill(0);
-    Some(reply)
 }

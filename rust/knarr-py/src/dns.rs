@@ -1,6 +1,6 @@
 //! `Dns`: the cluster's DNS server. Python gives it the records.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
 use knarr_dns::{Endpoint, Port, Service};
 use knarr_io::dns::DnsServer;
@@ -33,7 +33,7 @@ impl Dns {
     /// set_upstreams([(address, port)]): the servers for other names, in this order.
     fn set_upstreams(&self, upstreams: Vec<(String, u16)>) -> PyResult<()> {
         let parsed: PyResult<Vec<SocketAddr>> =
-            upstreams.iter().map(|(address, port)| Ok(SocketAddr::new(parsed(address)?, *port))).collect();
+            upstreams.iter().map(|(address, port)| upstream(address, *port)).collect();
         self.0.set_upstreams(parsed?);
         Ok(())
     }
@@ -84,6 +84,15 @@ impl Dns {
 
 fn parsed(address: &str) -> PyResult<IpAddr> {
     address.parse().map_err(|_| PyValueError::new_err(format!("{address:?} is not an IP address")))
+}
+
+/// A link-local IPv6 address names its interface: `fe80::1%eth0`.
+fn upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
+    if !address.split_once('%').is_some_and(|(ip, _)| ip.parse::<Ipv6Addr>().is_ok()) {
+        return Ok(SocketAddr::new(parsed(address)?, port));
+    }
+    let scoped = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
+    scoped.ok_or_else(|| PyValueError::new_err(format!("{address:?} names an unknown interface")))
 }
 
 fn listed(ports: Ports) -> Vec<Port> {
