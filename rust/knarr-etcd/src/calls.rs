@@ -69,6 +69,11 @@ pub fn refusal(status: &Status) -> StoreError {
     }
 }
 
+/// Whether the user lacks a role. The maintenance calls of some releases report that without its code.
+pub fn is_denied(status: &Status) -> bool {
+    status.code() == Code::PermissionDenied || status.message().ends_with(": permission denied")
+}
+
 /// What a failed call means for the next step.
 enum Next {
     /// Nothing was sent, or nothing was done with it.
@@ -134,11 +139,21 @@ impl Calls {
         limit: Duration,
         call: impl Fn(Channel) -> F,
     ) -> Result<T, Failure> {
+        self.read_within(limit, READ.min(limit), call).await
+    }
+
+    /// Like `read`, and waits up to `attempt` for each member.
+    pub async fn read_within<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        limit: Duration,
+        attempt: Duration,
+        call: impl Fn(Channel) -> F,
+    ) -> Result<T, Failure> {
         let end = Instant::now() + limit;
         let mut tried = 0;
         loop {
             let (at, channel) = self.current();
-            match timeout(READ.min(limit), call(channel)).await {
+            match timeout(attempt, call(channel)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) if matches!(next(&status), Next::Refused) => return Err(Failure::Refused(status)),
                 Ok(Err(_)) | Err(_) => self.leave(at),

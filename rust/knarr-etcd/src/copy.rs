@@ -17,8 +17,9 @@ use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use crate::calls::{Calls, Failure};
 use crate::connect::{ConnectError, Options};
 use crate::enter::{failed, inspect, marker};
-use crate::feed::{PAGE, record};
+use crate::feed::record;
 use crate::layout::{Layout, Place};
+use crate::pages::Pages;
 use crate::store::Worker;
 use crate::txn::{OPS_MAX, revision_of};
 
@@ -228,9 +229,10 @@ async fn compare(calls: &Calls, layout: &Layout, records: &Records, kept: bool) 
     expected.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut expected = expected.into_iter();
     let (mut key, range_end) = layout.all();
+    let mut pages = Pages::new();
     loop {
-        let request = RangeRequest { key, range_end: range_end.clone(), limit: PAGE, ..RangeRequest::default() };
-        let answer = calls.range(ANSWER, request).await?;
+        let request = RangeRequest { key, range_end: range_end.clone(), ..RangeRequest::default() };
+        let answer = pages.read(calls, request).await?;
         key = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
         for kv in answer.kvs {
             if !matches!(layout.place(&kv.key), Place::Record(..)) {

@@ -11,7 +11,7 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::maintenance_client::MaintenanceClient;
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
-use crate::calls::{Calls, Failure};
+use crate::calls::{Calls, Failure, is_denied};
 use crate::connect::{ConnectError, Options, innermost};
 use crate::layout::Layout;
 
@@ -79,6 +79,11 @@ async fn greet(calls: &Calls) -> Result<(), ConnectError> {
         let mut client = MaintenanceClient::new(channel.clone());
         let status = match timeout(ANSWER, client.status(StatusRequest {})).await {
             Ok(Ok(status)) => status.into_inner(),
+            // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new enough.
+            Ok(Err(status)) if is_denied(&status) => {
+                answered = true;
+                continue;
+            }
             failed => {
                 let error = match failed {
                     Ok(Err(status)) => refused(address, &status),

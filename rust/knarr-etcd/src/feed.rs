@@ -19,14 +19,13 @@ use crate::api::{
 };
 use crate::calls::{Calls, Failure, led};
 use crate::layout::Place;
+use crate::pages::Pages;
 use crate::shared::Shared;
 use crate::sole::Gate;
 use crate::txn::revision_of;
 
 /// How many revisions before the current one are read as history, so that clients continue their watches after a restart.
 const RECALL_REVISIONS: u64 = 10_000;
-/// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
-pub const PAGE: i64 = 5_000;
 /// How long one read may take, with all members.
 const ANSWER: Duration = Duration::from_secs(20);
 /// After a watch has ended.
@@ -37,6 +36,8 @@ const PATIENCE: Duration = Duration::from_millis(1);
 const AGAIN: Duration = Duration::from_millis(25);
 /// A watch that is behind for so long is stuck, and another member is asked.
 const STUCK: Duration = Duration::from_secs(3);
+/// etcd sends up to 1,000 revisions in one message, which takes longer on a slow link. So the time doubles up to this.
+const STUCK_MAX: Duration = Duration::from_secs(96);
 
 /// A record as etcd returns it.
 pub fn record(kv: KeyValue) -> Record {
@@ -91,8 +92,8 @@ impl Shared {
         Ok(Revision(0))
     }
 
-    /// Reads the state at a revision not long ago. The watch then adds the history since.
-    pub async fn load(&self) -> Result<(), Failure> {
+    /// Reads the state at a revision not long ago. The watch then adds the history up to the returned one.
+    pub async fn load(&self) -> Result<Revision, Failure> {
         let marker = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
         let answer = self.calls.range(ANSWER, marker).await?;
         let now = revision_of(answer.header.as_ref());
@@ -101,23 +102,34 @@ impl Shared {
         let oldest = compacted.map_err(|_| Failure::Unanswered)?.map_err(Failure::Refused)?;
         let at = Revision(now.0.saturating_sub(RECALL_REVISIONS)).max(oldest).max(Revision(1));
         let (mut from, end) = self.layout.all();
-        let page = |key: Bytes| {
-            let revision = at.0.cast_signed();
-            let request =
-                RangeRequest { key, range_end: end.clone(), limit: PAGE, revision, ..RangeRequest::default() };
-            self.calls.range(ANSWER, request)
-        };
-        let mut answer: RangeResponse = page(from).await?;
+        let revision = at.0.cast_signed();
+        let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };
+        let mut pages = Pages::new();
+        let mut answer: RangeResponse = pages.read(&self.calls, rest(from)).await?;
         while answer.more {
             from = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
             // The next page is on its way while this one is added.
-            let (next, ()) = tokio::join!(page(from), async { self.add(answer.kvs) });
+            let (next, ()) = tokio::join!(pages.read(&self.calls, rest(from)), async { self.add(answer.kvs) });
             answer = next?;
         }
         self.add(answer.kvs);
         self.machine.loaded(at);
         self.progress.advance(at);
         self.wanted(now);
+        Ok(now)
+    }
+
+    /// Waits until the watch has delivered `revision`, for as long as it makes progress.
+    pub async fn catch_up(&self, revision: Revision) -> Result<(), Failure> {
+        let (mut applied, mut since) = (self.progress.applied(), Instant::now());
+        while applied < revision && self.is_open() {
+            sleep(PATIENCE).await;
+            if self.progress.applied() > applied {
+                (applied, since) = (self.progress.applied(), Instant::now());
+            } else if since.elapsed() > STUCK_MAX {
+                return Err(Failure::Unanswered);
+            }
+        }
         Ok(())
     }
 
@@ -136,8 +148,9 @@ impl Shared {
 
     /// Follows etcd until the store is closed, or until it cannot be followed.
     pub async fn feed(self: Arc<Self>) {
+        let mut stuck = STUCK;
         while self.is_open() {
-            if let Ended::Lost(why) = self.follow().await {
+            if let Ended::Lost(why) = self.follow(&mut stuck).await {
                 self.lose(&why);
                 return;
             }
@@ -145,7 +158,7 @@ impl Shared {
         }
     }
 
-    async fn follow(&self) -> Ended {
+    async fn follow(&self, stuck: &mut Duration) -> Ended {
         if let Err(why) = self.check_history().await {
             return Ended::Lost(why);
         }
@@ -164,6 +177,7 @@ impl Shared {
                 behind = behind.or(Some((now, now + PATIENCE)));
             } else {
                 behind = None;
+                *stuck = STUCK;
             }
             let ask_at = behind.map(|(_, ask_at)| ask_at);
             let message = tokio::select! {
@@ -172,7 +186,8 @@ impl Shared {
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
                     // The other calls have already left a member that does not respond.
-                    if since.elapsed() > STUCK || self.calls.current().0 != member {
+                    if since.elapsed() > *stuck || self.calls.current().0 != member {
+                        *stuck = (*stuck * 2).min(STUCK_MAX);
                         self.calls.leave(member);
                         return Ended::Again;
                     }

@@ -25,6 +25,7 @@ mod layout;
 mod lead;
 mod leases;
 mod members;
+mod pages;
 mod progress;
 mod shared;
 mod sole;

@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 
 use crate::api::StatusRequest;
 use crate::api::maintenance_client::MaintenanceClient;
-use crate::calls::Calls;
+use crate::calls::{Calls, is_denied, led};
 
 /// A member that needs longer is reported as not responding.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub struct Member {
     pub healthy: bool,
     /// Whether it leads etcd's Raft group.
     pub leads: bool,
-    /// Empty if it does not respond.
+    /// Empty if it does not respond, or tells only the role `root`.
     pub version: String,
     /// The size of its database.
     pub bytes: u64,
@@ -55,6 +55,13 @@ async fn ask(address: String, channel: Channel) -> Member {
                 bytes: status.db_size.cast_unsigned(),
                 problem,
             }
+        }
+        Ok(Err(status)) if is_denied(&status) => {
+            // A member checks that it has a leader before it checks the user.
+            let again = timeout(ANSWER, client.status(led(StatusRequest {}))).await;
+            let healthy = matches!(again, Ok(Err(status)) if is_denied(&status));
+            let problem = if healthy { "" } else { "it has no leader" }.to_owned();
+            Member { address, healthy, problem, ..Member::default() }
         }
         _ => Member { address, problem: "it does not respond".into(), ..Member::default() },
     }

@@ -91,11 +91,12 @@ impl EtcdStore {
             if !inspect(&shared.calls, &shared.layout, &options).await? {
                 claim(&shared.calls, &shared.layout, &options).await?;
             }
-            shared.load().await.map_err(|failure| failed(&shared.calls, failure))?;
+            let current = shared.load().await.map_err(|failure| failed(&shared.calls, failure))?;
             tokio::spawn(shared.clone().feed());
             shared.register().await.map_err(|failure| failed(&shared.calls, failure))?;
             tokio::spawn(shared.clone().lead());
             tokio::spawn(shared.clone().maintain());
+            shared.catch_up(current).await.map_err(|failure| failed(&shared.calls, failure))?;
             // A dead master that was the only one keeps the others waiting for as long as the leadership.
             let begin = Instant::now();
             while let Err(error) = shared.barrier().await {

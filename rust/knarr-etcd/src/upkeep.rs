@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RequestOp, TxnRequest};
+use crate::calls::Failure;
 use crate::enter::marker;
 use crate::shared::Shared;
 
@@ -48,7 +49,14 @@ impl Shared {
             self.agree_on_level().await;
             // Like kube-apiserver, the leader keeps etcd's database small, whoever else uses it.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
-                let _ = self.calls.compact(COMPACT, revision).await; // or with the next one
+                // If etcd does not respond, the next compaction makes up for this one.
+                if let Err(Failure::Refused(status)) = self.calls.compact(COMPACT, revision).await {
+                    eprintln!(
+                        "knarr: store: etcd rejected a compaction, so its database keeps growing: {}; give knarr's \
+                         user the role root, or start etcd with --auto-compaction-retention",
+                        status.message()
+                    );
+                }
                 compacted = Instant::now();
             }
         }

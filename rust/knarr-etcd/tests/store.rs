@@ -24,7 +24,8 @@ use knarr_io::SystemClock;
 use knarr_store::{Compare, KeySpace, MemoryStore, Op, Store, StoreError, Txn, put};
 use parking_lot::Mutex;
 use peer::Etcd;
-use tokio::net::TcpListener;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 const SPACE: KeySpace = KeySpace::Cluster;
 
@@ -339,4 +340,63 @@ fn a_copy_that_differs_is_noticed() {
     assert_eq!(difference(&[("b", "2"), ("a", "1")]).as_deref(), Some("a"), "the revisions differ");
     assert_eq!(difference(&[("a", "1")]).as_deref(), Some("b"));
     assert_eq!(difference(&[("a", "1"), ("b", "2"), ("c", "3")]).as_deref(), Some("c"));
+}
+
+#[test]
+fn a_user_with_access_to_the_prefix_only_opens_the_store() {
+    let etcd = Etcd::start(1);
+    etcd.open("a").close();
+    // The common name of the client's certificate.
+    let user = "rcgen self signed cert";
+    etcd.ctl(&["user", "add", "root", "--no-password"]);
+    etcd.ctl(&["user", "add", user, "--no-password"]);
+    etcd.ctl(&["role", "add", "knarr"]);
+    etcd.ctl(&["role", "grant-permission", "knarr", "--prefix", "readwrite", "/knarr/"]);
+    etcd.ctl(&["user", "grant-role", user, "knarr"]);
+    etcd.ctl(&["auth", "enable"]);
+    let store = etcd.open("a");
+    leading(&store);
+    runtime().block_on(store.txn(put(SPACE, "a", "b"))).unwrap();
+    assert!(runtime().block_on(store.members())[0].healthy);
+}
+
+/// Forwards connections to `target`, and its responses at about 1 MB/s. Returns its own address.
+async fn slow_link(target: String) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut from_client, mut to_client) = client.into_split();
+            let (mut from_etcd, mut to_etcd) = TcpStream::connect(&target).await.unwrap().into_split();
+            tokio::spawn(async move { tokio::io::copy(&mut from_client, &mut to_etcd).await });
+            tokio::spawn(async move {
+                let mut buffer = vec![0; 64 << 10];
+                while let Ok(length @ 1..) = from_etcd.read(&mut buffer).await
+                    && to_client.write_all(&buffer[..length]).await.is_ok()
+                {
+                    tokio::time::sleep(Duration::from_micros(length as u64)).await;
+                }
+            });
+        }
+    });
+    address
+}
+
+#[test]
+fn large_objects_are_loaded_over_a_slow_link() {
+    let (etcd, runtime) = (Etcd::start(1), runtime());
+    let store = etcd.open("a");
+    leading(&store);
+    let keys = ["a", "b", "c"];
+    for key in keys {
+        runtime.block_on(store.txn(put(SPACE, key, vec![7; 720_000]))).unwrap();
+    }
+    // Otherwise they would arrive as history, through the watch.
+    etcd.ctl(&["compact", &store.revision(SPACE).0.to_string()]);
+    store.close();
+    let link = runtime.block_on(slow_link(etcd.address(0)));
+    let store = etcd.open_with(&peer::options(&etcd.dir, vec![link], "a"));
+    for key in keys {
+        assert_eq!(store.get(SPACE, key.as_bytes(), None).unwrap().unwrap().value.len(), 720_000);
+    }
 }

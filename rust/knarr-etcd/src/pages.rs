@@ -1,0 +1,61 @@
+//! Reads many keys in pages whose size adapts to the objects and the link. etcd limits a page only by its number of
+//! keys, so the same page may have 1 MB or 5 GB.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tonic::Code;
+use tonic::transport::Channel;
+
+use crate::api::{RangeRequest, RangeResponse};
+use crate::calls::{Calls, Failure, kv, led};
+
+/// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
+const KEYS_MAX: i64 = 5_000;
+/// The time for a page at first, and after several have failed.
+const TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const TIMEOUT_MAX: Duration = Duration::from_secs(20);
+
+/// The size and timeout of the next page.
+pub struct Pages {
+    keys: i64,
+    timeout: Duration,
+}
+
+impl Pages {
+    pub fn new() -> Self {
+        Self { keys: KEYS_MAX, timeout: TIMEOUT_MIN }
+    }
+
+    /// Reads the first keys of a range. Errors: etcd rejects the request, or not even one key arrives in time.
+    pub async fn read(&mut self, calls: &Calls, range: RangeRequest) -> Result<RangeResponse, Failure> {
+        loop {
+            let (started, limit) = (Instant::now(), self.keys);
+            let call = |channel: Channel| {
+                let request = led(RangeRequest { limit, ..range.clone() });
+                async move { Ok(kv(channel).range(request).await?.into_inner()) }
+            };
+            match calls.read_within(self.timeout, self.timeout, call).await {
+                Ok(page) => {
+                    self.arrived(started.elapsed());
+                    return Ok(page);
+                }
+                Err(Failure::Unanswered) if limit > 1 => self.shrink(),
+                // The page is larger than a gRPC message can be.
+                Err(Failure::Refused(status)) if limit > 1 && status.code() == Code::ResourceExhausted => self.shrink(),
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    fn shrink(&mut self) {
+        self.keys = (self.keys / 8).max(1);
+        self.timeout = (self.timeout * 2).min(TIMEOUT_MAX);
+    }
+
+    fn arrived(&mut self, took: Duration) {
+        if took < self.timeout / 4 {
+            self.keys = (self.keys * 2).min(KEYS_MAX);
+        }
+    }
+}
