@@ -5,6 +5,10 @@
 //! network. Does not know: sockets, files, threads, Kubernetes. Start reading at [`disk`], which lists the guarantees
 //! that knarr expects of storage. The simulator provides exactly these.
 
+// The limits assume 64 bits, and the pause program makes the system calls of these two processors.
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+compile_error!("knarr runs on x86-64 and arm64 only; on a Raspberry Pi, install the 64-bit operating system");
+
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;

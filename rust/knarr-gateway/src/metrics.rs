@@ -207,12 +207,21 @@ fn process(out: &mut String) {
     // The command's name may contain spaces, so skip to its closing parenthesis.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let number = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    // utime, stime in ticks of 10 ms; rss in pages of 4 KiB (both fixed on Linux for the platforms we build for).
+    // utime, stime in ticks of 10 ms, which is fixed on x86-64 and arm64.
     let cpu = (number(11) + number(12)) as f64 / 100.0;
     head(out, "process_cpu_seconds_total", "counter", "User and system CPU time.");
     let _ = writeln!(out, "process_cpu_seconds_total {cpu}");
-    head(out, "process_resident_memory_bytes", "gauge", "Resident memory.");
-    let _ = writeln!(out, "process_resident_memory_bytes {}", number(21) * 4096);
+    // This file counts in KiB. The one above counts pages, whose size differs between arm64 kernels.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    if let Some(bytes) = resident_bytes(&status) {
+        head(out, "process_resident_memory_bytes", "gauge", "Resident memory.");
+        let _ = writeln!(out, "process_resident_memory_bytes {bytes}");
+    }
+}
+
+fn resident_bytes(status: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 #[cfg(test)]
@@ -248,5 +257,10 @@ mod tests {
             assert!(counts[2].ends_with("le=\"0.0025\"} 2") && counts[8].ends_with("le=\"0.25\"} 3"), "{counts:?}");
         }
         assert!(text.contains("process_resident_memory_bytes ") && text.ends_with("other 1\n"));
+    }
+
+    #[test]
+    fn resident_memory_does_not_depend_on_the_page_size() {
+        assert_eq!(resident_bytes("VmHWM:\t    4096 kB\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
     }
 }
