@@ -1,7 +1,7 @@
-//! Every limit of the system, with its unit and its reason. Reaching a limit is a normal case with a defined response.
+//! The limits that bound memory and time, with units and reasons. Reaching one is a normal case with a defined response.
 //!
-//! They are all in this file, so that you can add up the worst case of memory and time here. Limits that a core gets as
-//! a value (the `Options` of its crate) are smaller in simulations, so that rare paths run often.
+//! A limit of one parser or protocol is next to its code; docs/limits.md lists all that clients can reach. Limits that a
+//! core gets as a value (the `Options` of its crate) are smaller in simulations, so that rare paths run often.
 
 /// Bytes of one encoded transaction. This is etcd's `--max-request-bytes`, so that knarr accepts and refuses the same
 /// transactions, with the same message.
@@ -72,6 +72,15 @@ pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
 /// Bytes of large responses that clients have not read yet, 1 GiB: some lists of 100,000 pods. Beyond this, lists wait
 /// and then get 429.
 pub const UNREAD_BYTES_MAX: usize = 1 << 30;
+/// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
+/// a millisecond, so that the change of threads adds little.
+pub const INLINE_BYTES_MAX: usize = 32 << 10;
+/// Validation errors in one response. Further ones are only counted.
+pub const CAUSES_MAX: usize = 1_000;
+/// Warnings in one response. Each is a header, and some rules warn about every pair of items.
+pub const WARNINGS_MAX: usize = 256;
+/// Look-ups for checking that a user holds the rules of a role: about 0.1 s.
+pub const ESCALATION_STEPS_MAX: usize = 5_000_000;
 
 /// Bytes of history in the watch hub's ring of one resource.
 pub const WATCH_RING_BYTES_MAX: usize = 64 << 20;

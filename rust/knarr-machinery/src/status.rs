@@ -5,8 +5,10 @@
 //! many scripts do, work as with kube-apiserver.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
+use knarr_base::limits::CAUSES_MAX;
 use knarr_value::Value;
 
 /// One entry of `details.causes`: an error in a field.
@@ -258,7 +260,10 @@ impl Status {
 
     /// `kind` and `group` name the *kind* (`Pod`, not `pods`). The message combines the causes like Go's aggregate: a
     /// single one without brackets, several in brackets, without duplicates.
-    pub fn invalid(group: &str, kind: &str, name: &str, causes: Vec<Cause>) -> Self {
+    pub fn invalid(group: &str, kind: &str, name: &str, mut causes: Vec<Cause>) -> Self {
+        let omitted = causes.len().saturating_sub(CAUSES_MAX);
+        causes.truncate(CAUSES_MAX);
+        let mut seen = BTreeSet::new();
         let mut texts: Vec<String> = Vec::with_capacity(causes.len());
         for cause in &causes {
             let text = if cause.field.is_empty() {
@@ -266,9 +271,12 @@ impl Status {
             } else {
                 format!("{}: {}", cause.field, cause.message)
             };
-            if !texts.contains(&text) {
+            if seen.insert(text.clone()) {
                 texts.push(text);
             }
+        }
+        if omitted > 0 {
+            texts.push(format!("and {omitted} more"));
         }
         let kind_name = if group.is_empty() { kind.to_owned() } else { format!("{kind}.{group}") };
         let message = match texts.as_slice() {

@@ -171,7 +171,11 @@ impl Map {
             Repr::Small(entries) => Some(entries.remove(p).1),
             Repr::Large(large) => {
                 let (_, value) = large.entries.remove(p);
-                large.reindex();
+                large.index.retain(|at| {
+                    let removed = *at as usize == p;
+                    *at -= u32::from(*at as usize > p);
+                    !removed
+                });
                 Some(value)
             }
         }

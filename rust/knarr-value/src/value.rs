@@ -58,6 +58,15 @@ impl Value {
         matches!(self, Value::Null)
     }
 
+    /// Whether it has at most this many levels of lists and maps.
+    pub fn nests_within(&self, levels: usize) -> bool {
+        match self {
+            Value::List(items) => levels > 0 && items.iter().all(|item| item.nests_within(levels - 1)),
+            Value::Map(map) => levels > 0 && map.values().all(|item| item.nests_within(levels - 1)),
+            _ => true,
+        }
+    }
+
     /// Null, "", [] or {}: the values that Go's omitempty drops, except numbers and booleans.
     pub fn is_empty(&self) -> bool {
         match self {

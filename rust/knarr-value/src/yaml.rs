@@ -11,9 +11,11 @@ mod write;
 
 use crate::{Error, Parsed, Value};
 
-/// The maximum number of bytes that anchors and aliases may copy (a "billion laughs" guard): twice the size of the
-/// largest body, far more than any manifest needs.
-pub const COPIED_BYTES_MAX: usize = 128 << 20;
+/// Bytes of memory that anchors and aliases may copy in any input (a "billion laughs" guard): more than the largest
+/// object needs.
+pub const COPIED_BYTES_BASE: usize = 8 << 20;
+/// Further bytes for each byte of input, so that one anchor can hold a whole input of small values.
+pub const COPIED_BYTES_PER_BYTE: usize = 16;
 
 /// Parses all documents of a stream; empty ones are left out (`---` twice, only comments). Duplicate keys are reported
 /// in [`Parsed::duplicates`] as paths; the last value is kept.

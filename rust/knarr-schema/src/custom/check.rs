@@ -6,8 +6,11 @@
 //! On an update, errors in parts that have not changed are ignored (ratcheting), so that an object remains writable
 //! after its schema has become stricter. Source: apiextensions-apiserver `pkg/apiserver/validation/ratcheting.go`.
 
+use std::collections::BTreeSet;
+
 use knarr_value::{Str, Value};
 
+use super::counterparts::Counterparts;
 use super::node::{Additional, Checks, Child, Kind, List, Node};
 use crate::error::{FieldError, Reason, quote};
 
@@ -15,6 +18,8 @@ use crate::error::{FieldError, Reason, quote};
 #[derive(Default)]
 struct Outcome {
     errors: Vec<Found>,
+    /// The texts of `errors`.
+    texts: BTreeSet<String>,
     matches: usize,
 }
 
@@ -26,7 +31,7 @@ struct Found {
 
 impl Outcome {
     fn add(&mut self, found: Found) {
-        if !self.errors.iter().any(|known| known.text == found.text) {
+        if self.texts.insert(found.text.clone()) {
             self.errors.push(found);
         }
     }
@@ -55,11 +60,14 @@ impl<'a> Old<'a> {
     }
 
     /// Only the items of maps correspond to each other.
-    fn index(self, index: usize) -> Option<Old<'a>> {
+    fn items(self) -> Option<Counterparts<'a>> {
         let List::Map(keys) = &self.node.list else { return None };
+        Some(Counterparts::new(self.old.as_list()?, keys))
+    }
+
+    fn index(self, index: usize, items: &Counterparts<'a>) -> Option<Old<'a>> {
         let value = self.value.as_list()?.get(index)?;
-        let same = |old: &&Value| keys.iter().all(|key| old.get(key) == value.get(key));
-        let old = self.old.as_list()?.iter().find(same)?;
+        let old = items.of(value)?;
         Some(Old { value, old, node: self.node.items.as_deref()? })
     }
 }
@@ -109,6 +117,7 @@ impl Walk<'_> {
         let mut outcome = self.value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
             outcome.errors.clear();
+            outcome.texts.clear();
         }
         outcome
     }
@@ -135,11 +144,17 @@ impl Walk<'_> {
             Value::Str(text) => self.text(checks, text, path, &mut out),
             Value::Int(_) | Value::Float(_) => self.number(checks, value, path, &mut out),
             Value::List(items) => {
+                let old_items = old.and_then(Old::items);
                 for (index, item) in items.iter().enumerate() {
                     if let Some(inner) = &node.items {
                         let end = path.len();
                         path.push_str(&format!("[{index}]"));
-                        out.merge(self.ratcheted(inner, item, path, old.and_then(|old| old.index(index))));
+                        out.merge(self.ratcheted(
+                            inner,
+                            item,
+                            path,
+                            old.and_then(|old| old.index(index, old_items.as_ref()?)),
+                        ));
                         path.truncate(end);
                     }
                 }

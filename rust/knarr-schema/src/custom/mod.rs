@@ -13,6 +13,7 @@
 
 pub mod check;
 pub mod conversion;
+mod counterparts;
 pub mod declared;
 mod formats;
 pub mod jsonpath;

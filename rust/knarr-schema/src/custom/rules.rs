@@ -10,6 +10,7 @@ use knarr_cel::schema::{Decl, Kind, Merge};
 use knarr_cel::{Expression, Fault, Type, Val, Variable};
 use knarr_value::{Str, Value};
 
+use super::counterparts::Counterparts;
 use super::declared::decl;
 use crate::error::{FieldError, Reason};
 use crate::path::Path;
@@ -212,8 +213,9 @@ fn unchanged(value: &Value, old: &Value, decl: &Decl) -> bool {
         }
         (Value::List(a), Value::List(b)) => match &decl.kind {
             Kind::List(item, Merge::Keys(keys)) => {
+                let olds = Counterparts::new(b, keys);
                 a.len() == b.len()
-                    && a.iter().all(|value| counterpart(value, b, keys).is_some_and(|old| unchanged(value, old, item)))
+                    && a.iter().all(|value| olds.of(value).is_some_and(|old| unchanged(value, old, item)))
             }
             _ => a == b,
         },
@@ -226,12 +228,6 @@ fn child<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
         Kind::Map(values) => Some(values),
         _ => decl.json_field(name).map(|field| &*field.decl),
     }
-}
-
-/// The item with the same keys.
-fn counterpart<'a>(item: &Value, old: &'a [Value], keys: &[Str]) -> Option<&'a Value> {
-    item.as_map()?;
-    old.iter().find(|other| keys.iter().all(|key| other.get(key) == item.get(key)))
 }
 
 /// The budget is used up.
@@ -274,9 +270,9 @@ impl Run {
                     Kind::List(item, Merge::Keys(keys)) => (&**item, Some(keys)),
                     _ => (&*inner.decl, None),
                 };
-                let olds = old.and_then(Value::as_list).unwrap_or_default();
+                let olds = old.and_then(Value::as_list).zip(keys).map(|(olds, keys)| Counterparts::new(olds, keys));
                 for (index, item) in items.iter().enumerate() {
-                    let old = keys.and_then(|keys| counterpart(item, olds, keys));
+                    let old = olds.as_ref().and_then(|olds| olds.of(item));
                     let same = same.below(old.map(|old| (item, old, decl)));
                     self.all(inner, item, old, same, &path.index(index))?;
                 }

@@ -137,7 +137,8 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
             let missing =
                 || format!("move operation does not apply: doc is missing destination path: {path}: {MISSING}");
             let (parent, key) = find(doc, path).ok_or_else(missing)?;
-            add(parent, &key, taken, path).map_err(|e| format!("error in move for path: '{path}': {e}"))
+            let moved = check_move(from, path, &taken, copied).and_then(|()| insert(parent, &key, taken));
+            moved.map_err(|e| format!("error in move for path: '{path}': {e}"))
         }
         "copy" => {
             let from = need_from()?;
@@ -250,20 +251,29 @@ fn get<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, Fault> {
 
 /// Operations must not nest a document deeper than the parser allows, because recursive functions rely on this limit.
 fn check_depth(path: &str, value: &Value) -> Result<(), Fault> {
-    fn fits(value: &Value, levels: usize) -> bool {
-        match value {
-            Value::List(items) => levels > 0 && items.iter().all(|item| fits(item, levels - 1)),
-            Value::Map(map) => levels > 0 && map.values().all(|item| fits(item, levels - 1)),
-            _ => true,
-        }
-    }
     let levels = json::DEPTH_MAX.saturating_sub(path.matches('/').count());
-    if fits(value, levels) { Ok(()) } else { Err(knarr_value::Error::TooDeep.to_string()) }
+    if value.nests_within(levels) { Ok(()) } else { Err(knarr_value::Error::TooDeep.to_string()) }
 }
 
 /// `path` is that of `key` in `parent`.
 fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Fault> {
     check_depth(path, &value)?;
+    insert(parent, key, value)
+}
+
+/// Only a move to a deeper place can exceed the depth. The check reads the whole value, so it counts as a copy.
+fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), Fault> {
+    if path.matches('/').count() <= from.matches('/').count() {
+        return Ok(());
+    }
+    *copied += json::to_vec(value).len();
+    if *copied > JSON_PATCH_COPY_BYTES_MAX {
+        return Err(format!("copies and moves to deeper places exceed the limit of {JSON_PATCH_COPY_BYTES_MAX} bytes"));
+    }
+    check_depth(path, value)
+}
+
+fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), Fault> {
     match parent {
         Value::List(items) if key == "-" => items.push(value),
         Value::List(items) => {

@@ -1,6 +1,6 @@
 //! JSON merge patch (RFC 7386): null removes, objects merge, everything else replaces.
 
-use knarr_value::Value;
+use knarr_value::{Map, Value};
 
 use super::PatchError;
 
@@ -12,11 +12,10 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
         Value::Map(map) => map,
         _ => Default::default(),
     };
+    remove_nulled(&mut doc, &patch);
     for (key, change) in patch {
         match change {
-            Value::Null => {
-                doc.remove(&key);
-            }
+            Value::Null => {}
             Value::Map(_) => {
                 // Change it in place, so that the keys of an object keep their order.
                 let slot = doc.entry(&key);
@@ -28,6 +27,13 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
         }
     }
     Value::Map(doc)
+}
+
+/// Removes the keys that the patch sets to null. One pass does it, because each single removal moves all later entries.
+pub(super) fn remove_nulled(doc: &mut Map, patch: &Map) {
+    if patch.values().any(Value::is_null) {
+        doc.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));
+    }
 }
 
 /// [`merge_patch`] for a request: the patch of an object must be an object.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use knarr_value::{Field, Map, Shape, Type, TypeId, TypeTable, Value, json};
 
 use super::PatchError;
+use super::merge::remove_nulled;
 
 const DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
@@ -149,6 +150,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
     let mut original = original;
     retain_keys(&mut original, &mut patch)?;
     set_element_order(schema, &mut original, &mut patch)?;
+    remove_nulled(&mut original, &patch);
     for (key, change) in patch {
         let (key, deletes) = match key.strip_prefix(DELETE_FROM) {
             Some(rest) => match rest.strip_prefix('/') {

@@ -45,6 +45,18 @@ fn shown(value: &Value, old: &Value) -> Value {
     }
 }
 
+/// Whether two states of an object are the [`same`] apart from some fields.
+pub fn same_except(new: &Value, old: &Value, ignored: &[[&str; 2]]) -> bool {
+    let rest = |object: &Value| {
+        let mut rest = object.clone();
+        for path in ignored.iter().map(|path| &path[..]).chain([&["apiVersion"][..], &["kind"]]) {
+            rest.remove_path(path);
+        }
+        rest
+    };
+    same(&rest(new), &rest(old))
+}
+
 /// Semantic equality of canonical values.
 pub fn same(a: &Value, b: &Value) -> bool {
     same_in(a, b, false)

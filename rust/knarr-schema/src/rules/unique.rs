@@ -68,6 +68,7 @@ impl Unique {
         if items.len() < 2 {
             return;
         }
+        let faulty = if self.sound { items_with_errors(errors, scope) } else { BTreeSet::new() };
         let mut seen = BTreeSet::new();
         for (index, item) in items.iter().enumerate() {
             let key = |name: &Str| item.get(name).unwrap_or(&super::NULL);
@@ -85,7 +86,7 @@ impl Unique {
             }
             let place = scope.path.index(index);
             if !seen.contains(&text) {
-                if !self.sound || !found_within(errors, &place.text()) {
+                if !faulty.contains(&index) {
                     seen.insert(text);
                 }
                 continue;
@@ -116,9 +117,10 @@ impl Unique {
     }
 }
 
-/// Whether there is an error in an item or below it.
-fn found_within(errors: &[FieldError], item: &str) -> bool {
-    errors
-        .iter()
-        .any(|error| error.path.strip_prefix(item).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '['])))
+/// The positions of the list's items with an error in or below them.
+fn items_with_errors(errors: &[FieldError], scope: &Scope<'_>) -> BTreeSet<usize> {
+    let list = scope.path.text();
+    let position =
+        |error: &FieldError| error.path.strip_prefix(&list)?.strip_prefix('[')?.split_once(']')?.0.parse().ok();
+    errors.iter().filter_map(position).collect()
 }

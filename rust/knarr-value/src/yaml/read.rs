@@ -1,6 +1,6 @@
 //! The reader.
 
-use super::COPIED_BYTES_MAX;
+use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
 use crate::json::{DEPTH_MAX, DUPLICATES_MAX};
 use crate::{Error, Map, Parsed, Str, Value, json};
 use base64::Engine;
@@ -19,6 +19,7 @@ struct Reader<'t> {
     repeated: Vec<(usize, String)>,
     /// Bytes stored for anchors and added by aliases.
     copied: usize,
+    copied_max: usize,
 }
 
 fn wrong(message: impl Into<String>, span: &Span) -> Error {
@@ -33,6 +34,7 @@ pub(super) fn documents(text: &str) -> Result<Vec<Parsed>, Error> {
         duplicates: Vec::new(),
         repeated: Vec::new(),
         copied: 0,
+        copied_max: COPIED_BYTES_BASE + COPIED_BYTES_PER_BYTE * text.len(),
     };
     let mut out = Vec::new();
     while let Some((event, span)) = r.next()? {
@@ -98,8 +100,11 @@ impl<'t> Reader<'t> {
                     return Err(wrong("an anchor contains itself", span));
                 };
                 self.copied += n;
-                if self.copied > COPIED_BYTES_MAX {
+                if self.copied > self.copied_max {
                     return Err(wrong(EXCESSIVE, span));
+                }
+                if !value.nests_within(DEPTH_MAX - depth) {
+                    return Err(Error::TooDeep);
                 }
                 return Ok((value.clone(), false));
             }
@@ -129,7 +134,7 @@ impl<'t> Reader<'t> {
         if anchor != 0 {
             let n = bytes(&value);
             self.copied += n;
-            if self.copied > COPIED_BYTES_MAX {
+            if self.copied > self.copied_max {
                 return Err(wrong(EXCESSIVE, span));
             }
             self.anchors.insert(anchor, (value.clone(), n));
