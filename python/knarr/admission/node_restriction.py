@@ -6,6 +6,16 @@ from knarr.declare import Plugin
 PLUGIN = Plugin(
     "NodeRestriction",
     order=20,
-    resources=frozenset({"/pods", "/nodes", "/serviceaccounts", "coordination.k8s.io/leases"}),
+    resources=frozenset(
+        {
+            "/pods",
+            "/nodes",
+            "/serviceaccounts",
+            "/persistentvolumeclaims",
+            "coordination.k8s.io/leases",
+            "storage.k8s.io/csinodes",
+            "resource.k8s.io/resourceslices",
+        }
+    ),
     reads=("nodes", "pods"),
 )

@@ -1,11 +1,46 @@
-//! CertificateSigningRequest: how it is shown.
+//! CertificateSigningRequest: the name of its signer, and how it is shown.
 
-use knarr_schema::Natives;
+use knarr_schema::error::quote;
+use knarr_schema::library::Rule;
+use knarr_schema::rules::Scope;
 use knarr_schema::table::{Row, human_duration};
+use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
-pub const NATIVES: Natives =
-    Natives { cells: &[("certificate.condition", condition), ("certificate.duration", duration)], ..Natives::NONE };
+pub const NATIVES: Natives = Natives {
+    rules: &[("signerName", Rule::Plain(signer_name))],
+    cells: &[("certificate.condition", condition), ("certificate.duration", duration)],
+    ..Natives::NONE
+};
+
+const DOMAIN_BYTES_MAX: usize = 253;
+/// Enough for `DOMAIN/NAMESPACE.NAME`.
+const SIGNER_BYTES_MAX: usize = 571;
+
+/// `DOMAIN/PATH`. Source: kubernetes `pkg/apis/core/validation/names.go`.
+fn signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let name = scope.value.as_str().unwrap_or_default();
+    let invalid = |shown: &str, detail: &str| FieldError::invalid(scope.path.text(), shown, detail);
+    let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
+        errors.push(invalid(name, "must be a fully qualified domain and path of the form 'example.com/signer-name'"));
+        return;
+    };
+    let first_bad_label = |part: &str, check: fn(&str) -> Vec<String>| -> Vec<FieldError> {
+        let Some(label) = part.split('.').find(|label| !check(label).is_empty()) else { return Vec::new() };
+        check(label).iter().map(|why| invalid(part, &format!("validating label {}: {why}", quote(label)))).collect()
+    };
+    if domain.len() > DOMAIN_BYTES_MAX {
+        errors.push(FieldError::too_long(scope.path.text(), DOMAIN_BYTES_MAX));
+    }
+    errors.extend(first_bad_label(domain, formats::dns1123_label));
+    if !domain.contains('.') {
+        errors.push(invalid(domain, "should be a domain with at least two segments separated by dots"));
+    }
+    errors.extend(first_bad_label(path, formats::dns1123_subdomain));
+    if name.len() > SIGNER_BYTES_MAX {
+        errors.push(FieldError::too_long(scope.path.text(), SIGNER_BYTES_MAX));
+    }
+}
 
 /// `Approved,Issued`: the decision, then the result.
 fn condition(row: &Row<'_>) -> Value {

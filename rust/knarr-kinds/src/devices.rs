@@ -278,13 +278,14 @@ fn allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let allocated: BTreeSet<_> = results.iter().map(key).collect();
     let path = scope.path.field("devices");
     let devices = list(scope.value, "devices");
+    let mut seen = BTreeSet::new();
     for (index, device) in devices.iter().enumerate() {
         if !allocated.contains(&key(device)) {
             let shown = key(device).join("/");
             let detail = "must be an allocated device in the claim";
             errors.push(FieldError::invalid(path.index(index).text(), shown, detail));
         }
-        if devices[..index].iter().any(|other| key(other) == key(device)) {
+        if !seen.insert(key(device)) {
             errors.push(FieldError::duplicate(path.index(index).child("deviceID"), key(device).join("/")));
         }
     }

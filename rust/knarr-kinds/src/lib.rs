@@ -88,6 +88,8 @@ mod network;
 
 pub use job::cron;
 
+use std::collections::BTreeMap;
+
 use knarr_schema::Behavior;
 use knarr_schema::admission::Plugin;
 use knarr_schema::library::Made;
@@ -118,6 +120,11 @@ fn text<'v>(value: &'v Value, field: &str) -> &'v str {
 /// A field's items; none if there is no list.
 fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or(&[])
+}
+
+/// The first item for each text of a field.
+fn by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
+    items.iter().rev().map(|item| (text(item, field), item)).collect()
 }
 
 /// Sorts a map's entries by key, like Go writes them.

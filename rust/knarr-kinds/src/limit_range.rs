@@ -56,11 +56,12 @@ fn container_limits(item: &mut Value) {
 /// Applied to the list of limits.
 fn limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
+    let mut seen = BTreeSet::new();
     for (index, item) in list.iter().enumerate() {
         let place = scope.path.index(index);
         let kind = text(item, "type");
         type_name(kind, &place.child("type"), errors);
-        if list[..index].iter().any(|other| text(other, "type") == kind) {
+        if !seen.insert(kind) {
             errors.push(FieldError::duplicate(place.child("type"), kind));
         }
         let mut names = BTreeSet::new();

@@ -1,6 +1,8 @@
 //! RuntimeClass: the admission plugin of the same name. It adds the overhead, node selector and tolerations of a pod's
 //! class to the pod, and refuses pods whose class does not exist.
 
+use std::collections::BTreeSet;
+
 use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found};
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
@@ -35,8 +37,9 @@ fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |one: &Value| ["key", "operator", "value", "effect"].map(|field| text(one, field).to_owned());
+    let mut seen = BTreeSet::new();
     for (index, one) in list.iter().enumerate() {
-        if list[..index].iter().any(|other| key(other) == key(one)) {
+        if !seen.insert(key(one)) {
             let shown = go_struct(
                 one,
                 &[

@@ -1,13 +1,14 @@
 //! ServiceAccount: the admission plugin of the same name. It gives every pod an account, and mounts the account's token
 //! unless pod or account opt out.
 
+use knarr_pod::{MIRROR, ReferenceKind, refers_to};
 use knarr_schema::Natives;
 use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found, push};
 use knarr_schema::error::quote;
 use knarr_value::{Map, Value};
 use serde::Deserialize;
 
-use crate::{plugin, text};
+use crate::{by_field, plugin, text};
 
 pub const NATIVES: Natives = Natives { plugins: &[("ServiceAccount", plugin::<ServiceAccount>)], ..Natives::NONE };
 
@@ -23,7 +24,6 @@ fn an_hour_and_seven_seconds() -> i64 {
     3607
 }
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const VOLUME: &str = "kube-api-access-";
@@ -50,9 +50,27 @@ fn applies(request: &AdmissionRequest<'_>) -> bool {
     request.operation == Operation::Create && request.subresource.is_empty()
 }
 
+fn adds_containers(request: &AdmissionRequest<'_>) -> bool {
+    request.subresource == "ephemeralcontainers"
+}
+
+fn account_of<'r>(request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'r>) -> Result<&'r Value, Denied> {
+    let (namespace, name) = (request.namespace, account_name(pod));
+    found(reads, "serviceaccounts", name).ok_or_else(|| {
+        let why =
+            format!("error looking up service account {namespace}/{name}: serviceaccount {} not found", quote(name));
+        request.forbidden(pod, why)
+    })
+}
+
 impl Plugin for ServiceAccount {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, pod: &Value, reads: &mut Vec<Read>) {
-        if pass == Pass::Mutate && applies(request) && !is_mirror(pod) {
+        let needed = match pass {
+            Pass::Mutate => applies(request),
+            Pass::Validate => applies(request) || adds_containers(request),
+            Pass::Warn | Pass::Count => false,
+        };
+        if needed && !is_mirror(pod) {
             reads.push(Read::new("", "serviceaccounts", request.namespace, account_name(pod)));
         }
     }
@@ -65,14 +83,7 @@ impl Plugin for ServiceAccount {
             return mirror(request, pod);
         }
         let name = account_name(pod).to_string();
-        let Some(account) = found(reads, "serviceaccounts", &name) else {
-            let why = format!(
-                "error looking up service account {}/{name}: serviceaccount {} not found",
-                request.namespace,
-                quote(&name)
-            );
-            return Err(request.forbidden(pod, why));
-        };
+        let account = account_of(request, pod, reads)?;
         // Both fields are stored; the second is the deprecated alias.
         pod.set_path(&["spec", "serviceAccountName"], name.as_str());
         pod.set_path(&["spec", "serviceAccount"], name.as_str());
@@ -85,11 +96,28 @@ impl Plugin for ServiceAccount {
                 pod.set_path(&["spec", "imagePullSecrets"], Value::List(secrets));
             }
         }
-        let enforce = account.path(&["metadata", "annotations", ENFORCE]).and_then(Value::as_str).unwrap_or("");
-        if matches!(enforce, "1" | "t" | "T" | "true" | "TRUE" | "True") {
-            limit_secrets(account, pod).map_err(|why| request.forbidden(pod, why))?;
+        self.validate(request, pod, reads)
+    }
+
+    /// Runs again after webhooks, which may have added references to Secrets.
+    fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+        if !applies(request) && !adds_containers(request) {
+            return Ok(());
         }
-        Ok(())
+        if is_mirror(pod) {
+            return mirror(request, pod);
+        }
+        let account = account_of(request, pod, reads)?;
+        if !matches!(account.str_at(&["metadata", "annotations", ENFORCE]), "1" | "t" | "T" | "true" | "TRUE" | "True")
+        {
+            return Ok(());
+        }
+        let checked = if adds_containers(request) {
+            limit_variables(account, pod, "ephemeralContainers", "ephemeral container")
+        } else {
+            limit_secrets(account, pod)
+        };
+        checked.map_err(|why| request.forbidden(pod, why))
     }
 }
 
@@ -153,15 +181,10 @@ fn mirror(request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Denied> {
         return Err(request.forbidden(pod, "a mirror pod may not reference service accounts"));
     }
     let volumes = list(pod, &["spec", "volumes"]);
-    let secret_env = ["initContainers", "containers"].iter().flat_map(|c| list(pod, &["spec", c])).any(|container| {
-        list(container, &["env"]).iter().any(|e| e.path(&["valueFrom", "secretKeyRef"]).is_some())
-            || list(container, &["envFrom"]).iter().any(|e| e.get("secretRef").is_some())
-    });
     let projects = |key: &str| {
         volumes.iter().any(|v| list(v, &["projected", "sources"]).iter().any(|source| source.get(key).is_some()))
     };
-    let pull = !list(pod, &["spec", "imagePullSecrets"]).is_empty();
-    if secret_env || pull || projects("secret") || volumes.iter().any(|v| v.get("secret").is_some()) {
+    if refers_to(pod, ReferenceKind::Secret) {
         return Err(request.forbidden(pod, "a mirror pod may not reference secrets"));
     }
     if projects("serviceAccountToken") {
@@ -173,44 +196,51 @@ fn mirror(request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Denied> {
 /// Only the account's own secrets may be mounted, if its annotation says so.
 fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
-    let allowed = |secret: &str| list(account, &["secrets"]).iter().any(|s| text(s, "name") == secret);
+    let allowed = by_field(list(account, &["secrets"]), "name");
     for volume in list(pod, &["spec", "volumes"]) {
         let Some(secret) = volume.get("secret") else { continue };
         let secret = text(secret, "secretName");
-        if !allowed(secret) {
+        if !allowed.contains_key(secret) {
             return Err(format!(
                 "volume with secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
             ));
         }
     }
-    for (field, word) in [("initContainers", "init container"), ("containers", "container")] {
-        for container in list(pod, &["spec", field]) {
-            let name = text(container, "name");
-            for env in list(container, &["env"]) {
-                let Some(key) = env.path(&["valueFrom", "secretKeyRef"]) else { continue };
-                let (secret, env) = (text(key, "name"), text(env, "name"));
-                if !allowed(secret) {
-                    return Err(format!(
-                        "{word} {name} with envVar {env} referencing secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
-                    ));
-                }
-            }
-            for source in list(container, &["envFrom"]) {
-                let Some(secret) = source.get("secretRef").map(|s| text(s, "name")) else { continue };
-                if !allowed(secret) {
-                    return Err(format!(
-                        "{word} {name} with envFrom referencing secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
-                    ));
-                }
-            }
-        }
-    }
+    limit_variables(account, pod, "initContainers", "init container")?;
+    limit_variables(account, pod, "containers", "container")?;
     for (index, secret) in list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
         let secret = text(secret, "name");
         if !list(account, &["imagePullSecrets"]).iter().any(|s| text(s, "name") == secret) {
             return Err(format!(
                 "imagePullSecrets[{index}].name=\"{secret}\" is not allowed because service account {account_name} does not reference that imagePullSecret"
             ));
+        }
+    }
+    Ok(())
+}
+
+/// The same for the environment of the containers in `field`, which messages call `word`.
+fn limit_variables(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
+    let account_name = account.str_at(&["metadata", "name"]);
+    let allowed = by_field(list(account, &["secrets"]), "name");
+    for container in list(pod, &["spec", field]) {
+        let name = text(container, "name");
+        for env in list(container, &["env"]) {
+            let Some(key) = env.path(&["valueFrom", "secretKeyRef"]) else { continue };
+            let (secret, env) = (text(key, "name"), text(env, "name"));
+            if !allowed.contains_key(secret) {
+                return Err(format!(
+                    "{word} {name} with envVar {env} referencing secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
+                ));
+            }
+        }
+        for source in list(container, &["envFrom"]) {
+            let Some(secret) = source.get("secretRef").map(|s| text(s, "name")) else { continue };
+            if !allowed.contains_key(secret) {
+                return Err(format!(
+                    "{word} {name} with envFrom referencing secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
+                ));
+            }
         }
     }
     Ok(())

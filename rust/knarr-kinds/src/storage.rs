@@ -112,12 +112,13 @@ fn no_drivers(node: &mut Value, _: Option<&Value>) {
 /// volumes may change.
 fn node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let drivers = scope.value.as_list().unwrap_or(&[]);
+    let mut seen = BTreeSet::new();
     for (index, driver) in drivers.iter().enumerate() {
         let place = scope.path.index(index);
         let name = driver.get("name").cloned().unwrap_or_default();
         driver_name(&Scope { value: &name, path: &place.field("name"), ..*scope }, errors);
         node_driver(driver, &place, errors);
-        if drivers[..index].iter().any(|other| text(other, "name") == text(driver, "name")) {
+        if !seen.insert(text(driver, "name")) {
             errors.push(FieldError::duplicate(place.child("name"), text(driver, "name")));
         }
         let mut seen = BTreeSet::new();

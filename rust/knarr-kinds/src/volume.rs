@@ -97,7 +97,7 @@ fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Applied to a StorageClass's list of terms: labels with values, without duplicates.
 fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let mut seen: Vec<Vec<(&str, BTreeSet<&str>)>> = Vec::new();
+    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::new();
     for (index, term) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
         let place = scope.path.index(index);
         let expressions = place.field("matchLabelExpressions");
@@ -120,10 +120,9 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             labels.push((key, values.into_iter().collect()));
         }
         labels.sort();
-        if seen.contains(&labels) {
+        if !seen.insert(labels) {
             errors.push(FieldError::duplicate(expressions.text(), ""));
         }
-        seen.push(labels);
     }
 }
 

@@ -11,10 +11,12 @@
 mod placement;
 mod ports;
 pub mod qos;
+mod references;
 pub mod resources;
 
 pub use placement::{Placement, Requirement, Taint, Term, Toleration, labels_of, taints_of};
 pub use ports::{HostPort, host_ports};
+pub use references::{ReferenceKind, refers_to, visit_references};
 pub use resources::Resources;
 
 use knarr_value::Value;
@@ -23,6 +25,9 @@ use knarr_value::Value;
 fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
+
+/// The annotation of a pod that a node runs from a file of its own, and only shows at the API.
+pub const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Whether an init container keeps running next to the others.
 pub fn is_sidecar(container: &Value) -> bool {

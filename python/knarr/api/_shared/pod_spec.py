@@ -1,6 +1,6 @@
 """PodSpec and PodTemplateSpec, which Pod and all kinds that create pods share."""
 
-from knarr.declare import TypeRules, clear, copy, each, set_to
+from knarr.declare import TypeRules, clear, copy, each, set_to, steps
 from knarr.declare.rules import (
     all_of,
     apply,
@@ -30,6 +30,9 @@ from .volume import VOLUME
 
 _NAMESERVERS_MAX = 3
 _SEARCHES_MAX = 32
+
+#: Drops the fields of a pod or its template whose feature gates are off.
+DROP_GATED = steps.native("gatedFields")
 
 POD_DNS = TypeRules(
     "PodSpec.dnsConfig",
@@ -172,10 +175,11 @@ POD_TEMPLATE = TypeRules(
     rules=(
         # Kubernetes reports a template's labels at `template.labels`, without `metadata`.
         native("templateMeta"),
+        native("templateAnnotations"),
         at("spec", apply("PodSpec")),
         at("spec.ephemeralContainers", forbidden("ephemeral containers not allowed in pod template")),
     ),
     uses=(POD_SPEC,),
 )
 
-__all__ = ["POD_SPEC", "POD_TEMPLATE"]
+__all__ = ["DROP_GATED", "POD_SPEC", "POD_TEMPLATE"]

@@ -4,6 +4,8 @@ mod ranges;
 mod restriction;
 mod taint;
 
+use std::collections::BTreeSet;
+
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
@@ -35,6 +37,7 @@ fn taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let list = metadata.field("taints");
     let taints = scope.value.path(&["spec", "taints"]).and_then(Value::as_list).unwrap_or(&[]);
+    let mut seen = BTreeSet::new();
     for (index, taint) in taints.iter().enumerate() {
         let place = list.index(index);
         let (key, value, effect) = (text(taint, "key"), text(taint, "value"), text(taint, "effect"));
@@ -51,7 +54,7 @@ fn taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         } else if !effects.contains(&effect) {
             errors.push(FieldError::not_supported(place.child("effect"), effect, &effects));
         }
-        if taints[..index].iter().any(|t| text(t, "key") == key && text(t, "effect") == effect) {
+        if !seen.insert((key, effect)) {
             let mut shown = knarr_value::Map::new();
             shown.insert("Key", key);
             shown.insert("Value", value);

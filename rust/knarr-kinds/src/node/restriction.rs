@@ -1,20 +1,42 @@
 //! NodeRestriction: a kubelet may change only its own Node, its own Lease and the pods bound to it, and request tokens
-//! only for these pods.
+//! only for these pods. The rules that need the authorizer or X.509 are in the gateway's `node_restriction.rs`.
 
 use std::collections::BTreeSet;
 
+use knarr_pod::{MIRROR, ReferenceKind, refers_to};
 use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found, not_found};
 use knarr_schema::error::quote;
 use knarr_schema::rules::NULL;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::{same, same_except};
 use knarr_value::Value;
 use serde::Deserialize;
+
+use crate::list;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeRestriction {}
 
-const MIRROR: &str = "kubernetes.io/config.mirror";
+/// What a kubelet changes in a claim when it expands the volume, and what the server changes with every write.
+const EXPANSION_FIELDS: [[&str; 2]; 6] = [
+    ["status", "capacity"],
+    ["status", "conditions"],
+    ["status", "allocatedResources"],
+    ["status", "allocatedResourceStatuses"],
+    ["metadata", "resourceVersion"],
+    ["metadata", "managedFields"],
+];
+
+/// Volumes and projections that read objects of the API, other than those named in the pod's references.
+const API_SOURCES: [(&str, &str); 7] = [
+    ("csi", "csidrivers (via CSI volumes)"),
+    ("glusterfs", "endpoints (via glusterFS volumes)"),
+    ("persistentVolumeClaim", "persistentvolumeclaims"),
+    ("ephemeral", "persistentvolumeclaims (via ephemeral volumes)"),
+    ("serviceAccountToken", "serviceaccounts (via projected volumes)"),
+    ("clusterTrustBundle", "clustertrustbundles"),
+    ("podCertificate", "podcertificates"),
+];
 
 /// Kubernetes' own labels that a kubelet may set.
 const KUBELET_LABELS: &[&str] = &[
@@ -64,6 +86,11 @@ impl Plugin for NodeRestriction {
             ("", "nodes") => own_node(request, node, value),
             ("", "serviceaccounts") => token(request, node, value, reads),
             ("coordination.k8s.io", "leases") => lease(request, node, value),
+            ("", "persistentvolumeclaims") => claim(request, node, value),
+            ("storage.k8s.io", "csinodes") if name_of(request, value) != node => {
+                Err(request.forbidden(value, "can only access CSINode with the same name as the requesting node"))
+            }
+            ("resource.k8s.io", "resourceslices") => resource_slice(request, node, value),
             _ => Ok(()),
         }
     }
@@ -87,10 +114,14 @@ fn pod(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'
                     "node \"{node}\" can only update pod status for pods with spec.nodeName set to itself"
                 ));
             }
-            let labels =
-                |pod: Option<&Value>| pod.and_then(|p| p.path(&["metadata", "labels"])).unwrap_or(&NULL).clone();
-            if !same(&labels(Some(value)), &labels(request.old)) {
-                return deny(format!("node \"{node}\" cannot update labels through pod status"));
+            for (path, what) in [
+                (["metadata", "labels"], "labels through pod status"),
+                (["status", "resourceClaimStatuses"], "resource claim statuses"),
+                (["status", "extendedResourceClaimStatus"], "extended resource claim status"),
+            ] {
+                if changes(request, value, &path) {
+                    return deny(format!("node \"{node}\" cannot update {what}"));
+                }
             }
             Ok(())
         }
@@ -133,17 +164,75 @@ fn mirror(request: &AdmissionRequest<'_>, node: &str, pod: &Value, reads: Reads<
     if text("uid") != uid {
         return deny(format!("node {node} UID mismatch: expected {} got {uid}", text("uid")));
     }
-    Ok(())
+    match referenced_resource(pod) {
+        Some(resource) => deny(format!("node \"{node}\" can not create pods that reference {resource}")),
+        None => Ok(()),
+    }
+}
+
+/// A resource of the API that the pod needs.
+fn referenced_resource(pod: &Value) -> Option<&'static str> {
+    let named = [
+        (ReferenceKind::ServiceAccount, "serviceaccounts"),
+        (ReferenceKind::Secret, "secrets"),
+        (ReferenceKind::ConfigMap, "configmaps"),
+    ];
+    if let Some((_, resource)) = named.into_iter().find(|(kind, _)| refers_to(pod, *kind)) {
+        return Some(resource);
+    }
+    let spec = pod.get("spec")?;
+    if !list(spec, "resourceClaims").is_empty() {
+        return Some("resourceclaims");
+    }
+    let volumes = list(spec, "volumes");
+    let projections = volumes.iter().filter_map(|volume| volume.get("projected")).flat_map(|one| list(one, "sources"));
+    let of = |source: &Value| API_SOURCES.into_iter().find(|(field, _)| source.get(field).is_some());
+    volumes.iter().chain(projections).find_map(of).map(|(_, resource)| resource)
+}
+
+fn claim(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+    let Some(old) = request.old.filter(|_| request.subresource == "status") else {
+        return Err(request.forbidden(value, "may only update PVC status"));
+    };
+    if same_except(value, old, &EXPANSION_FIELDS) {
+        return Ok(());
+    }
+    let why =
+        format!("node \"{node}\" is not allowed to update fields other than status.capacity and status.conditions");
+    Err(request.forbidden(value, why))
+}
+
+fn resource_slice(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+    let verb = match request.operation {
+        Operation::Create => "create",
+        Operation::Delete => "delete",
+        // The authorizer has checked the node, which is immutable.
+        Operation::Update => return Ok(()),
+    };
+    if request.old.unwrap_or(value).str_at(&["spec", "nodeName"]) == node {
+        return Ok(());
+    }
+    Err(request
+        .forbidden(value, format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")))
+}
+
+fn name_of<'a>(request: &AdmissionRequest<'a>, value: &'a Value) -> &'a str {
+    if request.name.is_empty() { value.str_at(&["metadata", "name"]) } else { request.name }
+}
+
+fn changes(request: &AdmissionRequest<'_>, value: &Value, path: &[&str]) -> bool {
+    !same(value.path(path).unwrap_or(&NULL), request.old.and_then(|old| old.path(path)).unwrap_or(&NULL))
 }
 
 fn own_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
     let deny = |why: String| Err(request.forbidden(value, why));
-    let requested = match request.name {
-        "" => value.str_at(&["metadata", "name"]),
-        name => name,
-    };
+    let requested = name_of(request, value);
     if requested != node {
         return deny(format!("node \"{node}\" is not allowed to modify node \"{requested}\""));
+    }
+    let source = ["spec", "configSource"];
+    if value.path(&source).is_some() && changes(request, value, &source) {
+        return deny(format!("node \"{node}\" is not allowed to set a new configSource"));
     }
     let Some(old) = request.old else {
         if request.operation == Operation::Create {
@@ -157,11 +246,10 @@ fn own_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result
     if request.operation != Operation::Update {
         return Ok(());
     }
-    let differs = |path: &[&str]| !same(value.path(path).unwrap_or(&NULL), old.path(path).unwrap_or(&NULL));
-    if differs(&["spec", "taints"]) {
+    if changes(request, value, &["spec", "taints"]) {
         return deny(format!("node \"{node}\" is not allowed to modify taints"));
     }
-    if differs(&["metadata", "ownerReferences"]) {
+    if changes(request, value, &["metadata", "ownerReferences"]) {
         return deny(format!("node \"{node}\" is not allowed to modify ownerReferences"));
     }
     let bad = forbidden_labels(value, old);
@@ -223,10 +311,7 @@ fn token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads
 fn lease(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
     const NAMESPACE: &str = "kube-node-lease";
     let deny = |why: String| Err(request.forbidden(value, why));
-    let name = match request.name {
-        "" => value.str_at(&["metadata", "name"]),
-        name => name,
-    };
+    let name = name_of(request, value);
     if request.namespace != NAMESPACE {
         return deny(format!("can only access leases in the \"{NAMESPACE}\" system namespace"));
     }

@@ -7,7 +7,7 @@ use knarr_schema::rules::immutable::same;
 use knarr_schema::rules::{NULL, Scope};
 
 use super::update::diff;
-use crate::{list, text};
+use crate::{by_field, list, text};
 
 /// Applied to a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
 /// containers do not change.
@@ -16,9 +16,10 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let others: BTreeSet<&str> = containers.map(|container| text(container, "name")).collect();
     let path = scope.path.field("ephemeralContainers");
     let new = list(scope.value, "ephemeralContainers");
+    let mut seen = BTreeSet::new();
     for (index, container) in new.iter().enumerate() {
         let (place, name) = (path.index(index), text(container, "name"));
-        if others.contains(name) || new[..index].iter().any(|before| text(before, "name") == name) {
+        if others.contains(name) || !seen.insert(name) {
             errors.push(FieldError::duplicate(place.child("name"), name));
         }
         let target = text(container, "targetContainerName");
@@ -26,9 +27,10 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::not_found(place.child("targetContainerName"), target));
         }
     }
+    let new = by_field(new, "name");
     for old in list(scope.old.unwrap_or(&NULL), "ephemeralContainers") {
         let name = text(old, "name");
-        let why = match new.iter().find(|container| text(container, "name") == name) {
+        let why = match new.get(name) {
             None => "may not be removed\n".to_owned(),
             Some(new) if !same(new, old) => format!("may not be changed\n{}", diff(old, new)),
             Some(_) => continue,

@@ -1,9 +1,11 @@
 //! Pod: its spec (also used in templates), status, resources, volumes and table cells.
 
+mod annotations;
 mod cells;
 mod containers;
 mod defaults;
 mod ephemeral;
+mod gated;
 mod handlers;
 mod label_keys;
 mod life;
@@ -26,6 +28,8 @@ use crate::{behavior, plugin};
 
 pub use resources::{amount, base_name, check_limits, container_name, is_standard_quota, overcommits};
 pub use warnings::deprecated_label;
+
+const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -58,6 +62,8 @@ pub const NATIVES: Natives = Natives {
         ("resourceFieldRef", Rule::With(|given| with(given, references::resource))),
         ("portNumberOrName", Rule::Plain(references::port)),
         ("ephemeralContainers", Rule::Plain(ephemeral::added)),
+        ("podAnnotations", Rule::Plain(annotations::of_pod)),
+        ("templateAnnotations", Rule::Plain(annotations::of_template)),
         ("podUpdate", Rule::Plain(update::run)),
         ("podResize", Rule::Plain(resize::run)),
         ("podStatusUpdate", Rule::Plain(status_update::run)),
@@ -71,6 +77,7 @@ pub const NATIVES: Natives = Natives {
         ("hostNetworkPorts", defaults::host_ports),
     ],
     steps: &[
+        ("gatedFields", gated::drop_fields),
         ("labelKeys", label_keys::merge),
         ("podStatus", status::new),
         ("podStatusUpdate", status::update),

@@ -1,5 +1,7 @@
 //! Small rules of a PodSpec whose errors name another field or value than the one that is checked.
 
+use std::collections::BTreeMap;
+
 use knarr_schema::rules::{Scope, is_unset};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
@@ -40,9 +42,10 @@ pub fn gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 /// Only one constraint per key and action.
 pub fn spread_repeated(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
+    let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());
+    let last: BTreeMap<_, usize> = list.iter().map(key).zip(0..).collect();
     for (index, one) in list.iter().enumerate() {
-        let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());
-        if list[index + 1..].iter().any(|other| key(other) == key(one)) {
+        if last[&key(one)] > index {
             let (topology, action) = key(one);
             let path = scope.path.index(index);
             let place = path.child("{topologyKey, whenUnsatisfiable}");

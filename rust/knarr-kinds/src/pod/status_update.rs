@@ -6,7 +6,7 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-use crate::{list, text};
+use crate::{by_field, list, text};
 
 /// Applied to the pod on an update of `status`.
 pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -37,11 +37,12 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         ("ephemeralContainerStatuses", Kind::Ephemeral),
     ] {
         let place = path.field(field);
+        let current = by_field(list(now, field), "name");
         for (index, was) in list(was, field).iter().enumerate() {
             let Some(ended) = was.path(&["state", "terminated"]) else { continue };
             let code = ended.get("exitCode").and_then(Value::as_i64).unwrap_or(0);
             let name = text(was, "name");
-            let next = list(now, field).iter().find(|s| text(s, "name") == name);
+            let next = current.get(name);
             let revived = next.is_some_and(|s| s.path(&["state", "terminated"]).is_none());
             if revived && !may_restart(spec, name, code, kind) {
                 let detail = "may not be transitioned to non-terminated state";

@@ -1,6 +1,8 @@
 //! Rules for updates of a pod: only images, deadlines, additional tolerations and removed scheduling gates may change
 //! in its spec.
 
+use std::collections::BTreeSet;
+
 use knarr_schema::FieldError;
 use knarr_schema::rules::immutable::same;
 use knarr_schema::rules::{NULL, Scope};
@@ -74,14 +76,8 @@ fn deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldE
 
 /// Existing ones must stay, but the seconds of a NoExecute one may change.
 fn tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
-    let comparable = |toleration: &Value| {
-        let mut one = toleration.clone();
-        if let Some(map) = one.as_map_mut() {
-            map.remove("tolerationSeconds");
-        }
-        one
-    };
-    let now: Vec<Value> = list(new, "tolerations").iter().map(comparable).collect();
+    let comparable = |one: &Value| ["key", "operator", "value", "effect"].map(|field| one.str_at(&[field]).to_owned());
+    let now: BTreeSet<_> = list(new, "tolerations").iter().map(comparable).collect();
     for was in list(old, "tolerations") {
         if !now.contains(&comparable(was)) {
             let detail = "existing toleration can not be modified except its tolerationSeconds";
@@ -92,9 +88,9 @@ fn tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<Fie
 }
 
 fn gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
-    let known = list(old, "schedulingGates");
+    let known = crate::by_field(list(old, "schedulingGates"), "name");
     for (index, gate) in list(new, "schedulingGates").iter().enumerate() {
-        if !known.contains(gate) {
+        if !known.contains_key(gate.str_at(&["name"])) {
             let path = scope.path.field("schedulingGates").index(index).text();
             errors.push(FieldError::forbidden(path, "only deletion is allowed, but found new scheduling gate"));
         }

@@ -1,7 +1,7 @@
 //! Rules for the mounts and devices of a container, which must name volumes of its pod. `$` is the container here, and
 //! `$$` the PodSpec.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
@@ -9,7 +9,7 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
 use super::references::{self, Use};
-use crate::{list, text};
+use crate::{by_field, list, text};
 
 fn messages(format: &str, value: &str, path: String, errors: &mut Vec<FieldError>) {
     for message in formats::by_name(format).map(|f| f(value)).unwrap_or_default() {
@@ -17,15 +17,23 @@ fn messages(format: &str, value: &str, path: String, errors: &mut Vec<FieldError
     }
 }
 
-fn pod_volumes<'a>(scope: &Scope<'a>) -> &'a [Value] {
-    list(scope.frame.parent.map_or(&NULL, |f| f.value), "volumes")
+/// The volumes that the mounts or devices name. The search begins at the end, where the token that all containers mount is.
+fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
+    let mut wanted = by_field(scope.value.as_list().unwrap_or(&[]), "name");
+    let count = wanted.len();
+    let volumes = list(scope.frame.parent.map_or(&NULL, |f| f.value), "volumes").iter().rev();
+    volumes
+        .map(|volume| (text(volume, "name"), volume))
+        .filter(|(name, _)| wanted.remove(name).is_some())
+        .take(count)
+        .collect()
 }
 
 pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = pod_volumes(scope);
+    let volumes = named_volumes(scope);
     let container = scope.frame.value;
     let devices = list(container, "volumeDevices");
-    let volumes: BTreeSet<&str> = volumes.iter().map(|volume| text(volume, "name")).collect();
+    let (device_names, device_paths) = (by_field(devices, "name"), by_field(devices, "devicePath"));
     let mut paths = BTreeSet::new();
     for (index, mount) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let place = scope.path.index(index);
@@ -33,7 +41,7 @@ pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if name.is_empty() {
             errors.push(FieldError::required(place.child("name"), ""));
         }
-        if !volumes.contains(name) {
+        if !volumes.contains_key(name) {
             errors.push(FieldError::not_found(place.child("name"), name));
         }
         if mount_path.is_empty() {
@@ -42,10 +50,10 @@ pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if !paths.insert(mount_path) {
             errors.push(FieldError::invalid(place.child("mountPath"), mount_path, "must be unique"));
         }
-        if devices.iter().any(|d| text(d, "name") == name) {
+        if device_names.contains_key(name) {
             errors.push(FieldError::invalid(place.child("name"), name, "must not already exist in volumeDevices"));
         }
-        if devices.iter().any(|d| text(d, "devicePath") == mount_path) {
+        if device_paths.contains_key(mount_path) {
             let detail = "must not already exist as a path in volumeDevices";
             errors.push(FieldError::invalid(place.child("mountPath"), mount_path, detail));
         }
@@ -99,13 +107,14 @@ fn recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec<FieldErr
 }
 
 pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let volumes = pod_volumes(scope);
+    let volumes = named_volumes(scope);
     let mounts = list(scope.frame.value, "volumeMounts");
+    let (mount_names, mount_paths) = (by_field(mounts, "name"), by_field(mounts, "mountPath"));
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
     for (index, device) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let place = scope.path.index(index);
         let (name, path) = (text(device, "name"), text(device, "devicePath"));
-        let volume = volumes.iter().find(|v| text(v, "name") == name);
+        let volume = volumes.get(name);
         if name.is_empty() {
             errors.push(FieldError::required(place.child("name"), ""));
         }
@@ -129,10 +138,10 @@ pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if !path.is_empty() {
             messages("noBacksteps", path, place.child("devicePath"), errors);
         }
-        if mounts.iter().any(|m| text(m, "name") == name) {
+        if mount_names.contains_key(name) {
             errors.push(FieldError::invalid(place.child("name"), name, "must not already exist in volumeMounts"));
         }
-        if mounts.iter().any(|m| text(m, "mountPath") == path) {
+        if mount_paths.contains_key(path) {
             let detail = "must not already exist as a path in volumeMounts";
             errors.push(FieldError::invalid(place.child("devicePath"), path, detail));
         }

@@ -1,6 +1,9 @@
 //! Warnings about pods and pod templates that are valid but probably a mistake. Source: kubernetes
 //! `pkg/api/pod/warnings.go`, `pkg/api/node/util.go`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use knarr_base::limits::WARNINGS_MAX;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, formats};
@@ -224,9 +227,10 @@ fn null_selector(of: &Value, path: &Path<'_>, lines: &mut Lines) {
 
 fn repeated(spec: &Value, path: &Path<'_>, (field, key): (&str, &str), lines: &mut Lines) {
     let (items, place) = (list(spec, field), path.field(field));
+    let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
         let value = text(item, key);
-        if items[..index].iter().any(|before| text(before, key) == value) {
+        if !seen.insert(value) {
             say(place.index(index).child(key), format!("duplicate {key} \"{value}\""), lines);
         }
     }
@@ -244,9 +248,10 @@ fn fractional(amounts: &Value, name: &str, path: &Path<'_>, lines: &mut Lines) {
 
 fn hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Lines) {
     let (variables, place) = (list(container, "env"), path.field("env"));
+    let mut seen = BTreeSet::new();
     for (index, variable) in variables.iter().enumerate() {
         let name = text(variable, "name");
-        if !variables[..index].iter().any(|before| text(before, "name") == name) {
+        if seen.insert(name) {
             continue;
         }
         // A value that refers to its previous value and adds to it is intentional.
@@ -260,7 +265,7 @@ fn hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Lines) {
 
 fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
     let mut all: Vec<(&Value, String)> = Vec::new();
-    let mut names = Vec::new();
+    let mut names = BTreeMap::new();
     for field in ["initContainers", "containers", "ephemeralContainers"] {
         let place = path.field(field);
         for (index, container) in list(spec, field).iter().enumerate() {
@@ -272,7 +277,11 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
         }
     }
     let number = |port: &Value, field: &str| port.get(field).and_then(Value::as_i64).unwrap_or(0);
+    let mut by_number: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, (port, place)) in all.iter().enumerate() {
+        if lines.len() >= WARNINGS_MAX {
+            return;
+        }
         let (ip, host) = (text(port, "hostIP"), number(port, "hostPort"));
         if !ip.is_empty() && host == 0 {
             // Printed like Go's struct.
@@ -280,12 +289,8 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
             let shown = format!("{{Name:{name} HostPort:0 ContainerPort:{own} Protocol:{protocol} HostIP:{ip}}}");
             say(place.clone(), format!("hostIP set without hostPort: {shown}"), lines);
         }
-        for (other, where_) in &all[..index] {
-            if number(other, "containerPort") != number(port, "containerPort")
-                || text(other, "protocol") != text(port, "protocol")
-            {
-                continue;
-            }
+        let earlier = by_number.entry((number(port, "containerPort"), text(port, "protocol"))).or_default();
+        for (other, where_) in earlier.iter().take(WARNINGS_MAX).map(|other| &all[*other]) {
             let (other_ip, other_host) = (text(other, "hostIP"), number(other, "hostPort"));
             let what = if (ip, host) == (other_ip, other_host) {
                 "duplicate"
@@ -298,13 +303,14 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
             };
             say(place.clone(), format!("{what} port definition with {where_}"), lines);
         }
+        earlier.push(index);
     }
     for (port, place) in &all {
         let name = text(port, "name");
-        match names.iter().find(|(known, _)| *known == name) {
+        match names.get(name) {
             _ if name.is_empty() => {}
-            None => names.push((name, place)),
-            Some((_, other)) => {
+            None => drop(names.insert(name, place)),
+            Some(other) => {
                 let words = format!(
                     "duplicate port name \"{name}\" with {other}, services and probes that select ports by name will use {other}"
                 );
@@ -368,15 +374,26 @@ fn overlaps(volume: &Value, lines: &mut Lines) {
     } else {
         return;
     };
+    let mut earlier: BTreeSet<(&str, usize)> = BTreeSet::new();
     for (index, file) in all.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
-        for other in all[..index].iter().filter(|other| !other.path.is_empty()) {
-            let below = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('/'));
-            if file.path == other.path || below(file.path, other.path) || below(other.path, file.path) {
-                let words = format!("volume \"{name}\" ({what}): overlapping paths: {file} with {other}");
-                say("<nil>".to_owned(), words, lines);
+        for other in overlapping(&earlier, file.path) {
+            if lines.len() >= WARNINGS_MAX {
+                return;
             }
+            let words = format!("volume \"{name}\" ({what}): overlapping paths: {file} with {}", all[other]);
+            say("<nil>".to_owned(), words, lines);
         }
+        earlier.insert((file.path, index));
     }
+}
+
+/// The positions of the paths that are equal to `path`, above it or below it.
+fn overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
+    let directory = format!("{path}/");
+    let below = paths.range((directory.as_str(), 0)..).take_while(|(other, _)| other.starts_with(&directory));
+    let above =
+        directory.match_indices('/').flat_map(|(end, _)| paths.range((&path[..end], 0)..(&path[..end], usize::MAX)));
+    above.chain(below).map(|(_, position)| *position).collect()
 }
 
 fn projected_files(source: &Value) -> Vec<File<'_>> {

@@ -1,6 +1,8 @@
 //! Rules for the addresses of a Service: clusterIP and clusterIPs agree, the IP families differ, and assigned addresses
 //! do not change.
 
+use std::collections::BTreeSet;
+
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
@@ -192,8 +194,9 @@ pub fn port_twice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ports = scope.value.as_list().unwrap_or(&[]);
     let key =
         |port: &Value| (text(port, "protocol").to_string(), port.get("port").and_then(Value::as_i64).unwrap_or(0));
+    let mut seen = BTreeSet::new();
     for (index, port) in ports.iter().enumerate() {
-        if !ports[..index].iter().any(|other| key(other) == key(port)) {
+        if seen.insert(key(port)) {
             continue;
         }
         let (protocol, number) = key(port);

@@ -20,7 +20,7 @@ from knarr.declare.rules import (
     when,
 )
 
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import COLLISIONS, long_running_template, template_columns, template_warnings
 
 _ROLLING = is_value("updateStrategy.type", "RollingUpdate")
@@ -101,8 +101,8 @@ KIND = Kind(
     warnings=template_warnings("spec.template"),
     has_status=True,
     generation=("spec",),
-    prepare_create=_TEMPLATES_COUNTED,
-    prepare_update=_TEMPLATES_COUNTED,
+    prepare_create=(DROP_GATED, *_TEMPLATES_COUNTED),
+    prepare_update=(DROP_GATED, *_TEMPLATES_COUNTED),
     prepare_status=_TEMPLATES_COUNTED,
     subresources=(status(meta_update(), _STATUS),),
     columns=(

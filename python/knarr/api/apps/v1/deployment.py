@@ -18,7 +18,7 @@ from knarr.declare.rules import (
     when,
 )
 
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import (
     WORKLOAD_SELECTOR,
     WORKLOAD_WARNINGS,
@@ -96,6 +96,8 @@ KIND = Kind(
     generation=("spec", "metadata.annotations"),
     prepare_status=(steps.keep("metadata.labels"),),
     subresources=(status(meta_update(), _STATUS), scale()),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     columns=(
         NAME,
         Column("Ready", "Number of the pod with ready state", cell="deployment.ready"),

@@ -4,7 +4,7 @@ from knarr.declare import Column, Kind, Selectable, TypeRules, set_to
 from knarr.declare.kind import status
 from knarr.declare.rules import apply, at, between, immutable, meta_create, meta_update, native
 
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import (
     WORKLOAD_SELECTOR,
     WORKLOAD_WARNINGS,
@@ -50,6 +50,8 @@ KIND = Kind(
     generation=("spec",),
     subresources=(status(meta_update(), _STATUS), scale()),
     selectable=(Selectable("status.replicas", default="0"),),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     columns=replica_columns(
         desired=(
             "Replicas is the number of desired pods. This is a pointer to distinguish between "

@@ -25,7 +25,7 @@ from knarr.declare.rules import (
 )
 
 from ..._shared.claim import CLAIM_SPEC
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import long_running_template, scale, status_counts, template_columns, template_warnings
 
 _RETENTION = "persistentVolumeClaimRetentionPolicy"
@@ -129,8 +129,8 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=_ONE_AT_A_TIME,
-    prepare_update=_ONE_AT_A_TIME,
+    prepare_create=(DROP_GATED, *_ONE_AT_A_TIME),
+    prepare_update=(DROP_GATED, *_ONE_AT_A_TIME),
     subresources=(status(_STATUS, meta_update()), scale()),
     columns=(
         NAME,

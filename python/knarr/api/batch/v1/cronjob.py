@@ -21,6 +21,7 @@ from knarr.declare.rules import (
 )
 
 from ..._shared.job import JOB_SPEC, job_warnings
+from ..._shared.pod_spec import DROP_GATED
 
 _NAME_MAX = 52  # a Job's name has 63 characters; 11 are its time
 
@@ -73,6 +74,8 @@ KIND = Kind(
     has_status=True,
     generation=("spec",),
     subresources=(status(),),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     columns=(
         NAME,
         Column("Schedule", path="spec.schedule"),

@@ -23,6 +23,7 @@ from knarr.declare.rules import (
 )
 
 from ..._shared.job import JOB_SPEC, job_warnings
+from ..._shared.pod_spec import DROP_GATED
 from ..._shared.workload import template_columns
 
 _INT32_MAX = 2**31 - 1
@@ -99,8 +100,8 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(steps.native("jobSelector"), steps.native("jobLabels")),
-    prepare_update=(steps.native("jobLabels"),),
+    prepare_create=(DROP_GATED, steps.native("jobSelector"), steps.native("jobLabels")),
+    prepare_update=(DROP_GATED, steps.native("jobLabels")),
     prepare_status=(steps.native("jobLabels"),),
     subresources=(status(meta_update(), native("jobStatusUpdate")),),
     selectable=(Selectable("status.successful", ("status.succeeded",), default="0"),),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections import Counter
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -12,11 +13,13 @@ from knarr.declare.kind import status
 from knarr.declare.rules import (
     at,
     between,
+    each_new,
     fail,
     first,
     is_value,
     meta_create,
     meta_update,
+    native,
     one_of,
     required,
     unique,
@@ -52,6 +55,7 @@ _DECIDED: Final = ("Approved", "Denied")
 _TIMES: Final = ("lastUpdateTime", "lastTransitionTime")
 _CLIENT: Final = "kubernetes.io/kube-apiserver-client"
 _MASTERS: Final = "system:masters"
+_MEMBERS: Final = "knarr:masters"  # the Raft port accepts any certificate of the cluster with this group
 
 Object = dict[str, Any]
 
@@ -64,10 +68,22 @@ _RULES = (
         when(
             is_value(".", "kubernetes.io/legacy-unknown"),
             fail("invalid", "the legacy signerName is not allowed via this API version"),
-            otherwise=[first(required())],
+            otherwise=[first(required(), native("signerName"))],
         ),
     ),
     at("spec.expirationSeconds", between(600, detail="may not specify a duration less than 600 seconds (10 minutes)")),
+)
+
+_CONDITIONS = at(
+    "status.conditions",
+    each_new(
+        at("type", required()),
+        when(
+            is_value("type", *_DECIDED, "Failed"),
+            at("status", one_of("True", required=True)),
+            otherwise=[at("status", one_of("False", "True", "Unknown", required=True))],
+        ),
+    ),
 )
 
 
@@ -89,7 +105,8 @@ def _timed(request: Object, new: Object, old: Object | None) -> Object | None:
 
 
 def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
-    """The request must be valid and signed by its own key, and it cannot make anybody an administrator."""
+    """The request must be valid and signed by its own key, and it cannot make anybody an administrator or a
+    member of the store."""
     from cryptography import x509
     from cryptography.exceptions import UnsupportedAlgorithm
     from cryptography.x509.oid import NameOID
@@ -103,9 +120,10 @@ def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
     if found is None or not signed:
         return [{"field": "spec.request", "reason": "Invalid", "value": spec.get("request"), "detail": why}]
     groups = [each.value for each in found.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)]
-    if spec["signerName"] == _CLIENT and _MASTERS in groups:
-        why = f"use of {_CLIENT} signer with {_MASTERS} group is not allowed"
-        return [{"field": "spec.request", "reason": "Forbidden", "detail": why}]
+    for group in (_MASTERS, _MEMBERS):
+        if spec["signerName"] == _CLIENT and group in groups:
+            why = f"use of {_CLIENT} signer with {group} group is not allowed"
+            return [{"field": "spec.request", "reason": "Forbidden", "detail": why}]
     return []
 
 
@@ -125,6 +143,13 @@ def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
             refuse("conditions", f'updates may not remove a condition of type "{kind}"')
         elif kind in _DECIDED and request["subresource"] != "approval" and len(of(now, kind)) > len(of(before, kind)):
             refuse("conditions", f'updates may not add a condition of type "{kind}"')
+        elif kind in _DECIDED and request["subresource"] != "approval" and of(now, kind) != of(before, kind):
+            refuse("conditions", f'updates may not modify a condition of type "{kind}"')
+    allowed, seen = Counter(one["type"] for one in before.get("conditions") or ()), Counter[str]()
+    for index, one in enumerate(now.get("conditions") or ()):
+        seen[one["type"]] += 1
+        if seen[one["type"]] > max(1, allowed[one["type"]]):
+            errors.append({"field": f"status.conditions[{index}].type", "reason": "Duplicate", "value": one["type"]})
     if all(of(now, kind) for kind in _DECIDED):
         why = "Approved and Denied conditions are mutually exclusive"
         errors.append({"field": "status.conditions", "reason": "Invalid", "value": "Denied", "detail": why})
@@ -142,7 +167,10 @@ KIND = Kind(
     has_status=True,
     prepare_update=(steps.keep("spec"),),
     selectable=(Selectable("spec.signerName"),),
-    subresources=(status(meta_update()), Subresource("approval", changes=("status.conditions",))),
+    subresources=(
+        status(meta_update(), _CONDITIONS),
+        Subresource("approval", update=(meta_update(), _CONDITIONS), changes=("status.conditions",)),
+    ),
     columns=(
         NAME,
         AGE,

@@ -2,7 +2,21 @@
 
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, copy, steps
 from knarr.declare.kind import status
-from knarr.declare.rules import at, immutable, meta_create, meta_update, native, text, unique
+from knarr.declare.rules import (
+    at,
+    each_new,
+    first,
+    immutable,
+    is_set,
+    meta_create,
+    meta_update,
+    native,
+    not_,
+    same,
+    text,
+    unique,
+    when,
+)
 
 from ..._shared.scheduling import TAINT
 
@@ -10,13 +24,16 @@ from ..._shared.scheduling import TAINT
 # compatibility.
 _TAINTS = native("nodeTaints")
 _AMOUNTS = at("status", at("capacity", native("resourceAmounts")), at("allocatable", native("resourceAmounts")))
+_CIDR = at("spec.podCIDR", text("cidr"))
+_CIDR_ONCE = immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True)
 _UPDATE = (
     meta_update(),
     _AMOUNTS,
     at("status.addresses", unique(show="item")),
-    at(
-        "spec.podCIDRs",
-        immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True),
+    first(
+        at("spec.podCIDRs", each_new(text("cidr", empty=True)), _CIDR_ONCE),
+        when(not_(same("spec.podCIDR", "old:spec.podCIDR")), _CIDR),
+        at("spec.podCIDR", when(is_set(), _CIDR_ONCE)),
     ),
     at(
         "spec.providerID",
@@ -41,7 +58,7 @@ KIND = Kind(
         meta_create("dns1123Subdomain", namespaced=False),
         _TAINTS,
         _AMOUNTS,
-        at("spec.podCIDRs[*]", text("cidr", empty=True)),
+        first(at("spec.podCIDRs[*]", text("cidr", empty=True)), _CIDR),
     ),
     update=_UPDATE,
     behavior="node",

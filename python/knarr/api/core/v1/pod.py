@@ -20,7 +20,7 @@ from knarr.declare.rules import (
 )
 
 from ..._shared.container import CONTAINER, EPHEMERAL_CONTAINER
-from ..._shared.pod_spec import POD_SPEC
+from ..._shared.pod_spec import DROP_GATED, POD_SPEC
 
 #: What an update through the subresource may add to a pod's spec.
 _EPHEMERAL = TypeRules(
@@ -32,7 +32,10 @@ _EPHEMERAL = TypeRules(
     uses=(CONTAINER, EPHEMERAL_CONTAINER),
 )
 
+_ANNOTATIONS = native("podAnnotations")
+
 _SPEC: Nodes = (
+    _ANNOTATIONS,
     at("spec", apply("PodSpec")),
     when(
         is_unset("spec.serviceAccountName"),
@@ -77,21 +80,22 @@ KIND = Kind(
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(steps.native("labelKeys"), steps.native("podStatus"), _GRACE),
-    prepare_update=(_GRACE,),
+    prepare_create=(DROP_GATED, steps.native("labelKeys"), steps.native("podStatus"), _GRACE),
+    prepare_update=(DROP_GATED, _GRACE),
     prepare_status=(
         steps.keep("metadata.deletionTimestamp"),
         steps.keep("metadata.ownerReferences"),
         steps.native("podStatusUpdate"),
     ),
     subresources=(
-        status(meta_update(), native("podStatusUpdate")),
+        status(meta_update(), _ANNOTATIONS, native("podStatusUpdate")),
         Subresource("binding"),
         Subresource("eviction", cold=True),
         Subresource(
             "ephemeralcontainers",
             update=(meta_update(), at("spec", apply("PodSpec.ephemeral"))),
             changes=("spec.ephemeralContainers",),
+            prepare=(*steps.KEEP_METADATA, DROP_GATED),
         ),
         Subresource(
             "resize",

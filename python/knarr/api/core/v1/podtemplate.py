@@ -3,7 +3,7 @@
 from knarr.declare import NAME, Column, Kind
 from knarr.declare.rules import all_of, apply, at, meta_create, meta_update, native, same, updating, when
 
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 
 _TEMPLATE = at("template", apply("PodTemplateSpec"))
 
@@ -18,6 +18,8 @@ KIND = Kind(
         when(all_of(updating(), same("template", "old:template")), otherwise=[at("template", native("podWarnings"))]),
     ),
     generation=("template",),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     columns=(
         NAME,
         Column(

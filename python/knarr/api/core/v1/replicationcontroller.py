@@ -5,7 +5,7 @@ from knarr.declare import Column, Kind, Selectable, TypeRules, copy, set_to
 from knarr.declare.kind import status
 from knarr.declare.rules import apply, at, between, is_set, meta_create, meta_update, native, required, when
 
-from ..._shared.pod_spec import POD_TEMPLATE
+from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import WORKLOAD_WARNINGS, long_running_template, replica_columns, scale, status_counts
 
 SPEC = TypeRules(
@@ -46,6 +46,8 @@ KIND = Kind(
     subresources=(status(meta_update(), _STATUS), scale(labels=True)),
     dependents="orphan",
     selectable=(Selectable("status.replicas", default="0"),),
+    prepare_create=(DROP_GATED,),
+    prepare_update=(DROP_GATED,),
     columns=replica_columns(
         desired=(
             "Replicas is the number of desired replicas. This is a pointer to distinguish between explicit zero and "

@@ -1,0 +1,92 @@
+//! The annotations of a pod that have a meaning for nodes and controllers. Only new and changed ones are checked.
+//!
+//! Source: kubernetes `pkg/apis/core/validation`, ValidatePodSpecificAnnotations.
+
+use std::collections::BTreeSet;
+
+use knarr_pod::MIRROR;
+use knarr_schema::error::quote;
+use knarr_schema::path::Path;
+use knarr_schema::rules::Scope;
+use knarr_schema::{FieldError, formats};
+use knarr_value::Value;
+
+use super::CONTAINER_LISTS;
+use crate::{list, text};
+
+const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
+const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+const SECCOMP_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
+const SECCOMP_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
+
+fn annotations(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let map = pod.path(&["metadata", "annotations"]).and_then(Value::as_map);
+    map.into_iter().flatten().map(|(key, value)| (key.as_str(), value.as_str().unwrap_or_default()))
+}
+
+fn annotation<'v>(pod: &'v Value, key: &str) -> Option<&'v str> {
+    pod.path(&["metadata", "annotations", key])?.as_str()
+}
+
+/// Applied to a Pod.
+pub fn of_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let metadata = scope.path.field("metadata");
+    let path = metadata.field("annotations");
+    if let Some(old) = scope.old {
+        let changed = annotations(old).filter(|(key, value)| annotation(scope.value, key) != Some(value));
+        let added = annotations(scope.value).filter(|(key, _)| annotation(old, key).is_none());
+        for (key, verb) in changed.map(|(key, _)| (key, "remove or update")).chain(added.map(|(key, _)| (key, "add"))) {
+            let what = match key {
+                MIRROR => "mirror pod annotation",
+                _ if key.starts_with(APPARMOR) => "AppArmor annotations",
+                _ => continue,
+            };
+            errors.push(FieldError::forbidden(path.key(key).text(), format!("may not {verb} {what}")));
+        }
+    }
+    check_values(scope, &path, errors);
+}
+
+/// Applied to a pod template. Kubernetes' errors omit `metadata` here.
+pub fn of_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    check_values(scope, &scope.path.field("annotations"), errors);
+}
+
+fn check_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    let spec = scope.get("spec");
+    let mut containers: Option<BTreeSet<&str>> = None;
+    for (key, value) in annotations(scope.value) {
+        if scope.old.and_then(|old| annotation(old, key)) == Some(value) {
+            continue;
+        }
+        let invalid = |shown: &str, detail: &str| FieldError::invalid(path.key(key).text(), shown, detail);
+        if key == MIRROR && text(spec, "nodeName").is_empty() {
+            errors.push(invalid(value, "must set spec.nodeName if mirror pod annotation is set"));
+        } else if key == DELETION_COST && !is_cost(value) {
+            errors.push(invalid(value, "must be a 32bit integer"));
+        } else if key == SECCOMP_POD || key.starts_with(SECCOMP_CONTAINER) {
+            errors
+                .extend(seccomp_errors(value).into_iter().map(|why| FieldError::invalid(path.child(key), value, why)));
+        } else if let Some(container) = key.strip_prefix(APPARMOR) {
+            let names = CONTAINER_LISTS.iter().flat_map(|field| list(spec, field)).map(|one| text(one, "name"));
+            if !containers.get_or_insert_with(|| names.collect()).contains(container) {
+                errors.push(invalid(container, "container not found"));
+            }
+            if !matches!(value, "" | "runtime/default" | "unconfined") && !value.starts_with("localhost/") {
+                errors.push(invalid(value, &format!("invalid AppArmor profile name: {}", quote(value))));
+            }
+        }
+    }
+}
+
+fn is_cost(text: &str) -> bool {
+    text == "0" || (!text.starts_with(['+', '0']) && text.parse::<i32>().is_ok())
+}
+
+fn seccomp_errors(profile: &str) -> Vec<String> {
+    match profile.strip_prefix("localhost/") {
+        Some(file) => formats::by_name("localDescendingPath").map(|check| check(file)).unwrap_or_default(),
+        None if matches!(profile, "runtime/default" | "docker/default" | "unconfined") => Vec::new(),
+        None => vec!["must be a valid seccomp profile".to_owned()],
+    }
+}

@@ -1,0 +1,63 @@
+//! Drops the fields of a PodSpec whose feature gates are off in Kubernetes 1.34, unless the stored object has them.
+//!
+//! Source: kubernetes `pkg/api/pod/util.go`, DropDisabledPodFields.
+
+use knarr_value::Value;
+
+use super::CONTAINER_LISTS;
+
+/// Paths to the fields. A step that reaches a list continues in each item.
+const OF_SPEC: [&[&str]; 3] = [
+    &["hostnameOverride"],
+    &["volumes", "projected", "sources", "clusterTrustBundle"],
+    &["volumes", "projected", "sources", "podCertificate"],
+];
+const OF_CONTAINER: [&[&str]; 2] = [&["env", "valueFrom", "fileKeyRef"], &["lifecycle", "stopSignal"]];
+
+/// Where a CronJob, other workloads, a PodTemplate and a Pod have their PodSpec.
+const SPECS: [&[&str]; 4] = [
+    &["spec", "jobTemplate", "spec", "template", "spec"],
+    &["spec", "template", "spec"],
+    &["template", "spec"],
+    &["spec"],
+];
+
+/// Applied to a Pod, or to an object with a pod template.
+pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
+    let Some(place) = SPECS.into_iter().find(|place| object.path(place).is_some()) else { return };
+    // A controller recognizes what it has created by the template, so that must stay equal to the owner's.
+    if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {
+        return;
+    }
+    let Some(spec) = object.path_mut(place) else { return };
+    let old = old.and_then(|old| old.path(place));
+    drop_unused(spec, old, &OF_SPEC);
+    for field in CONTAINER_LISTS {
+        if let Some(containers) = spec.get_mut(field) {
+            drop_unused(containers, old.and_then(|old| old.get(field)), &OF_CONTAINER);
+        }
+    }
+}
+
+fn drop_unused(value: &mut Value, old: Option<&Value>, paths: &[&[&str]]) {
+    for path in paths.iter().filter(|path| !old.is_some_and(|old| has(old, path))) {
+        remove(value, path);
+    }
+}
+
+fn has(value: &Value, path: &[&str]) -> bool {
+    match (value, path) {
+        (_, []) => true,
+        (Value::List(items), _) => items.iter().any(|item| has(item, path)),
+        (_, [field, rest @ ..]) => value.get(field).is_some_and(|child| has(child, rest)),
+    }
+}
+
+fn remove(value: &mut Value, path: &[&str]) {
+    match (value, path) {
+        (Value::List(items), _) => items.iter_mut().for_each(|item| remove(item, path)),
+        (Value::Map(map), [field]) => drop(map.remove(field)),
+        (Value::Map(map), [field, rest @ ..]) => map.get_mut(field).into_iter().for_each(|child| remove(child, rest)),
+        _ => {}
+    }
+}
