@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 FILE = ROOT / "docs" / "endpoints.md"
 SERVE = ROOT / "rust" / "knarr-gateway" / "src" / "serve.rs"
+ROUTE = ROOT / "rust" / "knarr-gateway" / "src" / "route.rs"
 NATIVE = ROOT / "rust" / "knarr-gateway" / "src" / "native"
 HEALTH = ROOT / "rust" / "knarr-gateway" / "src" / "health.rs"
 LEADERSHIP = ROOT / "rust" / "knarr-gateway" / "src" / "leadership.rs"
@@ -90,8 +91,8 @@ def quoted(text: str) -> list[str]:
 
 
 def node_subresources() -> dict[str, set[str]]:
-    """Resource to the subresources that its node answers, as serve.rs routes them."""
-    block = re.search(r"let proxied = match found\.resource\.as_ref\(\) \{(.*?)\n\s*\};", SERVE.read_text(), re.S)
+    """Resource to the subresources that its node answers, as route.rs routes them."""
+    block = re.search(r"let proxied = match found\.resource\.as_ref\(\) \{(.*?)\n\s*\};", ROUTE.read_text(), re.S)
     arms = re.findall(r'("[^=]+") => (.+),', block.group(1)) if block else []
     if not arms:
         raise SourceChanged(f"{SERVE.relative_to(ROOT)} no longer says which subresources a node answers")

@@ -11,9 +11,10 @@ use parking_lot::RwLock;
 
 use crate::attributes::{Attributes, Target};
 use crate::compiled::Grants;
+use crate::coverage::{self, Coverage};
 use crate::index::{Index, Key, RbacKind, RoleRef};
 use crate::node::{self, Graph, Objects};
-use crate::rule::{Rule, covers, quoted};
+use crate::rule::{Rule, quoted};
 
 /// Members of this group may do everything; no rule can restrict them.
 pub const MASTERS: &str = "system:masters";
@@ -56,7 +57,10 @@ impl Class {
             }
         }
         let mut class = Self::default();
-        for (namespace, rules) in scopes {
+        for (namespace, mut rules) in scopes {
+            // Many bindings may name one role.
+            rules.sort_unstable_by_key(|role| role.as_ptr());
+            rules.dedup_by(|one, other| Arc::ptr_eq(one, other));
             let grants = Grants::compile(rules.iter().flat_map(|rules| rules.iter()));
             if namespace.is_empty() {
                 class.cluster = grants;
@@ -119,7 +123,7 @@ impl Authorizer {
         state.classes.clear();
     }
 
-    /// A pod was bound to this node, or one that was bound to it is gone.
+    /// A pod was bound to this node, or one that is bound to it is gone or refers to other objects.
     pub fn pods_changed(&self, node: &str) {
         self.graph.forget(node);
     }
@@ -208,13 +212,17 @@ impl Authorizer {
     }
 
     fn check_rules(&self, user: &User, namespace: &str, rules: &[Rule]) -> Result<(), EscalationError> {
-        let missing = covers(&self.rules_for(user, namespace), rules);
+        let Coverage { missing, complete } = coverage::compare(&self.rules_for(user, namespace), rules);
         if missing.is_empty() {
-            return Ok(());
+            let advice = "the role has too many combinations of groups, resources, verbs and names to check; split it";
+            return if complete { Ok(()) } else { Err(EscalationError(advice.to_owned())) };
         }
         let mut lines: Vec<String> = missing.iter().map(Rule::compact_string).collect();
         lines.sort_unstable();
         lines.dedup();
+        if !complete {
+            lines.push("and possibly more".to_owned());
+        }
         Err(EscalationError(format!(
             "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,

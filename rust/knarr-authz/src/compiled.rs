@@ -1,5 +1,7 @@
 //! A set of rules, indexed by resource: what a group of users may do in one scope.
 
+use std::sync::Arc;
+
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -57,7 +59,7 @@ fn bit(verb: &str) -> Option<u16> {
     VERBS.iter().position(|known| *known == verb).map(|position| 1 << position)
 }
 
-/// What one rule says about one resource name.
+/// What one rule says. Its resources share it, so that memory grows with the rule and not with its product.
 #[derive(Debug)]
 struct Grant {
     verbs: Verbs,
@@ -78,8 +80,8 @@ impl Grant {
 /// Rules by resource name. `*` and `*/sub` are ordinary keys, which are looked up after the exact one.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
-    by_resource: HashMap<String, Vec<Grant>, FixedState>,
-    urls: Vec<(Verbs, String)>,
+    by_resource: HashMap<String, Vec<Arc<Grant>>, FixedState>,
+    urls: Vec<(Verbs, Vec<String>)>,
 }
 
 impl Grants {
@@ -89,15 +91,21 @@ impl Grants {
             let everywhere = rule.groups.iter().any(|group| group == "*");
             // A rule without API groups matches no resource: it is about URLs.
             if !rule.groups.is_empty() {
+                let grant = Arc::new(Grant {
+                    verbs: Verbs::new(&rule.verbs),
+                    groups: if everywhere { Vec::new() } else { rule.groups.clone() },
+                    names: rule.names.clone(),
+                });
                 for resource in &rule.resources {
-                    this.by_resource.entry(resource.clone()).or_default().push(Grant {
-                        verbs: Verbs::new(&rule.verbs),
-                        groups: if everywhere { Vec::new() } else { rule.groups.clone() },
-                        names: rule.names.clone(),
-                    });
+                    let grants = this.by_resource.entry(resource.clone()).or_default();
+                    if !grants.last().is_some_and(|last| Arc::ptr_eq(last, &grant)) {
+                        grants.push(grant.clone());
+                    }
                 }
             }
-            this.urls.extend(rule.urls.iter().map(|url| (Verbs::new(&rule.verbs), url.clone())));
+            if !rule.urls.is_empty() {
+                this.urls.push((Verbs::new(&rule.verbs), rule.urls.clone()));
+            }
         }
         this
     }
@@ -105,9 +113,9 @@ impl Grants {
     /// Whether a rule allows the request. Equals `any(Rule::allows)` over the compiled rules.
     pub(crate) fn allow(&self, attributes: &Attributes<'_>) -> bool {
         match attributes.target {
-            Target::Path(path) => {
-                self.urls.iter().any(|(verbs, pattern)| verbs.has(attributes.verb) && url_matches(pattern, path))
-            }
+            Target::Path(path) => self.urls.iter().any(|(verbs, patterns)| {
+                verbs.has(attributes.verb) && patterns.iter().any(|pattern| url_matches(pattern, path))
+            }),
             Target::Resource { group, resource, subresource, name, .. } => {
                 let granted = |word: &str| {
                     self.by_resource

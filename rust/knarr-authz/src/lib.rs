@@ -16,6 +16,7 @@
 mod attributes;
 mod authorizer;
 mod compiled;
+mod coverage;
 mod index;
 mod node;
 mod rule;
@@ -23,5 +24,5 @@ mod rule;
 pub use attributes::{Attributes, Target, forbidden_message};
 pub use authorizer::{Authorizer, Decision, EscalationError, MASTERS};
 pub use index::{RbacKind, RoleRef};
-pub use node::Objects;
-pub use rule::{Rule, covers};
+pub use node::{Objects, node_of};
+pub use rule::Rule;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use knarr_base::User;
+use knarr_pod::{ReferenceKind, visit_references};
 use knarr_value::Value;
 use parking_lot::RwLock;
 
@@ -25,6 +26,8 @@ const NODE_LEASES: &str = "kube-node-lease";
 pub trait Objects: Send + Sync {
     /// `spec.nodeName` of a pod; None if the pod does not exist.
     fn node_of_pod(&self, namespace: &str, name: &str) -> Option<String>;
+    /// `spec.nodeName` of a cluster-scoped object; None if the object does not exist.
+    fn node_of_object(&self, group: &str, plural: &str, name: &str) -> Option<String>;
     /// The pods that are bound to a node.
     fn pods_of_node(&self, node: &str) -> Vec<Value>;
     /// Namespace and name of the claim that is bound to a PersistentVolume.
@@ -37,6 +40,10 @@ impl Objects for () {
         None
     }
 
+    fn node_of_object(&self, _: &str, _: &str, _: &str) -> Option<String> {
+        None
+    }
+
     fn pods_of_node(&self, _: &str) -> Vec<Value> {
         Vec::new()
     }
@@ -44,14 +51,6 @@ impl Objects for () {
     fn claim_of_volume(&self, _: &str) -> Option<(String, String)> {
         None
     }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-enum ReferenceKind {
-    Secret,
-    ConfigMap,
-    Claim,
-    ServiceAccount,
 }
 
 /// An object that a pod refers to, in the pod's namespace.
@@ -133,7 +132,7 @@ impl Known {
 }
 
 /// The node's name, if the user is one: in group `system:nodes`, with a name like `system:node:NAME`.
-pub(crate) fn node_of(user: &User) -> Option<&str> {
+pub fn node_of(user: &User) -> Option<&str> {
     let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.groups.iter().any(|group| group == NODES).then_some(name)
 }
@@ -146,6 +145,9 @@ pub(crate) fn authorize(
     attributes: &Attributes<'_>,
     otherwise: impl FnOnce() -> bool,
 ) -> Result<(), String> {
+    if node.is_empty() {
+        return Err(format!("unknown node for user {NODE_PREFIX:?}"));
+    }
     let Target::Resource { group, resource, subresource, namespace, name, node_name } = attributes.target else {
         return if otherwise() { Ok(()) } else { Err(String::new()) };
     };
@@ -173,7 +175,29 @@ pub(crate) fn authorize(
             Err(unrelated())
         }
     };
+    let own_object = || {
+        if objects.node_of_object(group, resource, name).is_some_and(|owner| owner == node) {
+            Ok(())
+        } else {
+            Err(unrelated())
+        }
+    };
+    let only_get = || {
+        allow_if(verb == "get", "can only get individual resources of this type")?;
+        allow_if(subresource.is_empty(), "cannot get subresource")
+    };
     match (group, resource) {
+        ("storage.k8s.io", "volumeattachments") => only_get().and_then(|()| own_object()),
+        ("resource.k8s.io", "resourceclaims") => only_get().and_then(|()| related(ReferenceKind::ResourceClaim)),
+        ("resource.k8s.io", "resourceslices") => match (subresource, verb) {
+            ("", "create") => Ok(()),
+            ("", "get" | "update" | "patch" | "delete") => own_object(),
+            ("", "list" | "watch" | "deletecollection") => allow_if(
+                node_name == Some(node),
+                "can only list/watch/deletecollection resourceslices with nodeName field selector",
+            ),
+            _ => Err(String::new()),
+        },
         ("", "secrets") => read(ReferenceKind::Secret),
         ("", "configmaps") => read(ReferenceKind::ConfigMap),
         ("", "persistentvolumeclaims") => match (subresource, verb) {
@@ -257,7 +281,6 @@ pub(crate) fn rules() -> Vec<Rule> {
         Rule::resources(&["create", "update", "patch"], "", &["events"]),
         Rule::resources(&["get"], "", &["endpoints"]),
         Rule::resources(&["create", "get", "list", "watch"], "certificates.k8s.io", &["certificatesigningrequests"]),
-        Rule::resources(&["get"], "storage.k8s.io", &["volumeattachments"]),
         Rule::resources(&read, "storage.k8s.io", &["csidrivers"]),
         Rule::resources(&read, "node.k8s.io", &["runtimeclasses"]),
     ]
@@ -268,62 +291,12 @@ pub(crate) fn rules() -> Vec<Rule> {
 fn references_of_pod(pod: &Value) -> Vec<Reference> {
     let (mut found, namespace) = (Vec::new(), pod.str_at(&["metadata", "namespace"]));
     let annotations = pod.path(&["metadata", "annotations"]);
-    if annotations.and_then(|map| map.get("kubernetes.io/config.mirror")).is_some() {
+    if annotations.and_then(|map| map.get(knarr_pod::MIRROR)).is_some() {
         return found;
     }
-    let Some(spec) = pod.get("spec") else { return found };
-    let mut add = |kind: ReferenceKind, name: &str| {
-        if !name.is_empty() {
-            found.push(Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() });
-        }
-    };
-    add(ReferenceKind::ServiceAccount, spec.str_at(&["serviceAccountName"]));
-    let list = |value: &Value, key: &str| -> Vec<Value> {
-        value.get(key).and_then(Value::as_list).unwrap_or_default().to_vec()
-    };
-    for secret in list(spec, "imagePullSecrets") {
-        add(ReferenceKind::Secret, secret.str_at(&["name"]));
-    }
-    for containers in ["initContainers", "containers", "ephemeralContainers"] {
-        for container in list(spec, containers) {
-            for source in list(&container, "envFrom") {
-                add(ReferenceKind::Secret, source.str_at(&["secretRef", "name"]));
-                add(ReferenceKind::ConfigMap, source.str_at(&["configMapRef", "name"]));
-            }
-            for variable in list(&container, "env") {
-                add(ReferenceKind::Secret, variable.str_at(&["valueFrom", "secretKeyRef", "name"]));
-                add(ReferenceKind::ConfigMap, variable.str_at(&["valueFrom", "configMapKeyRef", "name"]));
-            }
-        }
-    }
-    for volume in list(spec, "volumes") {
-        add(ReferenceKind::Secret, volume.str_at(&["secret", "secretName"]));
-        add(ReferenceKind::ConfigMap, volume.str_at(&["configMap", "name"]));
-        add(ReferenceKind::Claim, volume.str_at(&["persistentVolumeClaim", "claimName"]));
-        if volume.get("ephemeral").is_some() {
-            let claim = format!("{}-{}", pod.str_at(&["metadata", "name"]), volume.str_at(&["name"]));
-            add(ReferenceKind::Claim, &claim);
-        }
-        for secret in [
-            ["azureFile", "secretName"].as_slice(),
-            &["cephfs", "secretRef", "name"],
-            &["cinder", "secretRef", "name"],
-            &["csi", "nodePublishSecretRef", "name"],
-            &["flexVolume", "secretRef", "name"],
-            &["iscsi", "secretRef", "name"],
-            &["rbd", "secretRef", "name"],
-            &["scaleIO", "secretRef", "name"],
-            &["storageos", "secretRef", "name"],
-        ] {
-            add(ReferenceKind::Secret, volume.str_at(secret));
-        }
-        if let Some(projected) = volume.get("projected") {
-            for source in list(projected, "sources") {
-                add(ReferenceKind::Secret, source.str_at(&["secret", "name"]));
-                add(ReferenceKind::ConfigMap, source.str_at(&["configMap", "name"]));
-            }
-        }
-    }
+    visit_references(pod, |kind, name| {
+        found.push(Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() });
+    });
     found.sort_unstable();
     found.dedup();
     found

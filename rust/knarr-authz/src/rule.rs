@@ -1,7 +1,6 @@
-//! One rule of a role: what it matches, and whether one set of rules covers another.
+//! One rule of a role, and what it matches.
 //!
-//! Source: kubernetes `pkg/apis/rbac/v1/evaluation_helpers.go`, component-helpers
-//! `auth/rbac/validation/policy_comparator.go` and `pkg/registry/rbac/validation/policy_compact.go`.
+//! Source: kubernetes `pkg/apis/rbac/v1/evaluation_helpers.go`.
 
 use knarr_value::{Map, Value};
 
@@ -92,43 +91,6 @@ impl Rule {
         }
     }
 
-    /// Splits the rule into rules with one verb, one resource and one name each.
-    fn breakdown(&self) -> Vec<Self> {
-        let mut parts = Vec::new();
-        let one = |text: &String| vec![text.clone()];
-        for group in &self.groups {
-            for resource in &self.resources {
-                for verb in &self.verbs {
-                    let part =
-                        Self { verbs: one(verb), groups: one(group), resources: one(resource), ..Self::default() };
-                    if self.names.is_empty() {
-                        parts.push(part);
-                    } else {
-                        parts.extend(self.names.iter().map(|name| Self { names: one(name), ..part.clone() }));
-                    }
-                }
-            }
-        }
-        for url in &self.urls {
-            parts.extend(self.verbs.iter().map(|verb| Self { verbs: one(verb), urls: one(url), ..Self::default() }));
-        }
-        parts
-    }
-
-    fn covers(&self, part: &Self) -> bool {
-        let all =
-            |owned: &[String], asked: &[String]| has(owned, "*") || asked.iter().all(|element| has(owned, element));
-        all(&self.verbs, &part.verbs)
-            && all(&self.groups, &part.groups)
-            && part.resources.iter().all(|asked| {
-                let any_of = asked.split_once('/').is_some_and(|(_, sub)| has(&self.resources, &format!("*/{sub}")));
-                has_or_star(&self.resources, asked) || any_of
-            })
-            && part.urls.iter().all(|asked| self.urls.iter().any(|owned| url_matches(owned, asked)))
-            && (self.names.is_empty()
-                || (!part.names.is_empty() && part.names.iter().all(|name| has(&self.names, name))))
-    }
-
     /// `{APIGroups:["apps"], Resources:["deployments"], Verbs:["get"]}`
     pub fn compact_string(&self) -> String {
         let fields = [
@@ -159,26 +121,4 @@ fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
         Some((owner, sub)) => sub == subresource && (owner == "*" || owner == resource),
         None => false,
     }
-}
-
-/// The parts of `asked` that `owned` does not cover, each with one resource and one name, and all of its verbs. Empty
-/// if everything is covered.
-pub fn covers(owned: &[Rule], asked: &[Rule]) -> Vec<Rule> {
-    let mut missing: Vec<Rule> = Vec::new();
-    for part in asked.iter().flat_map(Rule::breakdown) {
-        if owned.iter().any(|rule| rule.covers(&part)) {
-            continue;
-        }
-        let same = |known: &&mut Rule| {
-            part.urls.is_empty()
-                && known.groups == part.groups
-                && known.resources == part.resources
-                && known.names == part.names
-        };
-        match missing.iter_mut().find(same) {
-            Some(known) => known.verbs.extend(part.verbs),
-            None => missing.push(part),
-        }
-    }
-    missing
 }

@@ -29,6 +29,10 @@ impl Objects for Held {
         (namespace == "ns" && name == "mine").then(|| "n1".to_owned())
     }
 
+    fn node_of_object(&self, _: &str, _: &str, name: &str) -> Option<String> {
+        (name == "mine").then(|| "n1".to_owned())
+    }
+
     fn pods_of_node(&self, node: &str) -> Vec<Value> {
         if node == "n1" { self.0.lock().unwrap().clone() } else { Vec::new() }
     }

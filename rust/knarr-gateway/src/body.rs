@@ -1,5 +1,4 @@
-//! Bodies of requests and responses. A response body is complete in memory, or a watch from the hub, or a proxied
-//! stream.
+//! The body of a response: complete in memory, a watch from the hub, or a proxied stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -10,13 +9,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use knarr_watch::{WatchItem, Watcher};
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::AbortHandle;
 
 use crate::gathering::Company;
+use crate::shares::Reservation;
 
 /// An error while a body is sent. It ends the connection or stream.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
@@ -27,12 +25,6 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 
 /// Bytes returned at once. HTTP/2 buffers everything it gets while the client does not read, regardless of the size.
 const FRAME_BYTES_MAX: usize = 128 << 10;
-
-/// A request's body: from a connection, or already in memory.
-pub enum Upload {
-    Network(Incoming),
-    Memory(Bytes),
-}
 
 /// The body of a response. Keep it small, because every idle stream has one.
 pub enum ReplyBody {
@@ -144,7 +136,7 @@ impl Body for ReplyBody {
 /// A body and its share of the budget for unread responses. It returns its share as soon as no large part is left.
 struct Load {
     body: ReplyBody,
-    room: Option<OwnedSemaphorePermit>,
+    room: Option<Reservation>,
 }
 
 /// A counted body. None after its time limit.
@@ -154,7 +146,7 @@ pub struct Held {
 }
 
 impl Held {
-    pub(crate) fn new(body: ReplyBody, room: OwnedSemaphorePermit, limit: Duration) -> Self {
+    pub(crate) fn new(body: ReplyBody, room: Reservation, limit: Duration) -> Self {
         let load = Arc::new(Mutex::new(Some(Load { body, room: Some(room) })));
         let late = load.clone();
         let timer = tokio::spawn(async move {

@@ -8,12 +8,17 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
+use crate::query::decode;
+use crate::request_info::ResourcePath;
+
 /// A request in the form that a cold route receives.
 #[derive(Clone, Debug)]
 pub struct ColdRequest {
     pub user: Arc<User>,
     pub method: String,
     pub path: String,
+    /// The resource for which the request was authorized; None for other paths.
+    pub resource: Option<ResourcePath<'static>>,
     /// The `{name}` parts of the pattern, decoded.
     pub params: Vec<(String, String)>,
     pub query: Vec<(String, String)>,
@@ -119,10 +124,10 @@ fn fits(pattern: &[String], path: &str) -> Option<Vec<(String, String)>> {
         match wanted.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {
             Some(name) if name.ends_with("...") && at + 1 == pattern.len() => {
                 let rest: Vec<&str> = std::iter::once(part).chain(parts).collect();
-                params.push((name.trim_end_matches('.').to_owned(), crate::path::decode(&rest.join("/")).into_owned()));
+                params.push((name.trim_end_matches('.').to_owned(), decode(&rest.join("/")).into_owned()));
                 return Some(params);
             }
-            Some(name) if !part.is_empty() => params.push((name.to_owned(), crate::path::decode(part).into_owned())),
+            Some(name) if !part.is_empty() => params.push((name.to_owned(), decode(part).into_owned())),
             None if wanted == part => {}
             _ => return None,
         }

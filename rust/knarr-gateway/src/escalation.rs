@@ -7,50 +7,57 @@
 use std::sync::Arc;
 
 use knarr_admission::{Access, Verdict};
-use knarr_authz::{Attributes, Authorizer, Decision, RoleRef, Rule, Target};
+use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
 use knarr_base::User;
-use knarr_machinery::{Guard, Resource, Status};
-use knarr_schema::CompiledKind;
+use knarr_machinery::{Guard, Request, Resource, Status};
+use knarr_schema::rules::immutable::same_except;
 use knarr_value::Value;
 
-use crate::audit;
+use crate::{access, audit, node_restriction};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 const CERTIFICATES: &str = "certificates.k8s.io";
+/// The garbage collector changes these without holding a role's rules. Any other change is checked: a label, for example,
+/// can add a role to an aggregated one.
+const UNCHECKED_FIELDS: [[&str; 2]; 3] =
+    [["metadata", "ownerReferences"], ["metadata", "finalizers"], ["metadata", "managedFields"]];
 
 /// Checks with RBAC whether a user may write RBAC's own kinds, and approve or sign certificates.
 pub(crate) struct EscalationGuard(pub Arc<Authorizer>);
 
 impl Guard for EscalationGuard {
-    fn may_write(&self, user: &User, kind: &CompiledKind, new: &Value, old: Option<&Value>) -> Result<(), Status> {
+    fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
+        let (user, kind) = (&request.user, &request.kind.compiled);
+        let forbidden = |why: String| {
+            Status::forbidden(
+                Resource { group: &kind.group, plural: &kind.plural },
+                new.str_at(&["metadata", "name"]),
+                why,
+            )
+        };
         if kind.group == CERTIFICATES {
-            return old.map_or(Ok(()), |old| self.may_decide(user, kind, new, old));
+            return match old {
+                Some(old) => self.may_decide(request, new, old).map_err(forbidden),
+                None => node_restriction::check_signing_request(user, new).map_err(forbidden),
+            };
         }
-        if kind.group != GROUP {
+        if kind.group != GROUP || old.is_some_and(|old| same_except(new, old, &UNCHECKED_FIELDS)) {
             return Ok(());
         }
-        let (namespace, name) = (new.str_at(&["metadata", "namespace"]), new.str_at(&["metadata", "name"]));
-        let same = |field: &str| old.is_some_and(|old| old.get(field) == new.get(field));
         let checked = match kind.kind.as_str() {
-            "Role" | "ClusterRole" if same("rules") && same("aggregationRule") => return Ok(()),
-            "Role" | "ClusterRole" => {
-                let mut rules = Rule::list_from_role(new);
-                if new.get("aggregationRule").is_some_and(|rule| !rule.is_null()) && !same("aggregationRule") {
-                    rules.extend(everything()); // it may include any current or future rule
-                }
-                self.0.check_role(user, namespace, name, &rules)
-            }
-            "RoleBinding" | "ClusterRoleBinding" if same("subjects") && same("roleRef") => return Ok(()),
+            "Role" | "ClusterRole" => self.may_write_role(request, new, old),
             "RoleBinding" | "ClusterRoleBinding" => {
                 let cluster = new.str_at(&["roleRef", "kind"]) == "ClusterRole";
                 let role = RoleRef { cluster, name: new.str_at(&["roleRef", "name"]).to_owned() };
-                self.0.check_binding(user, namespace, &role)
+                self.0.check_binding(user, &request.namespace, &role)
             }
             _ => return Ok(()),
         };
-        checked.map_err(|error| {
-            Status::forbidden(Resource { group: GROUP, plural: &kind.plural }, name, error.to_string())
-        })
+        checked.map_err(|error| forbidden(error.0))
+    }
+
+    fn may_create(&self, request: &Request) -> Result<(), Status> {
+        access::require(&self.0, &request.user, &Attributes { verb: "create", target: access::target(request, None) })
     }
 
     fn annotate(&self, annotations: Vec<(String, String)>) {
@@ -77,24 +84,31 @@ impl Guard for EscalationGuard {
 }
 
 impl EscalationGuard {
-    /// Approving and denying requires the verb `approve` on the requested signer, and issuing requires `sign`.
-    fn may_decide(&self, user: &User, kind: &CompiledKind, new: &Value, old: &Value) -> Result<(), Status> {
-        let conditions = |of: &Value, decided: bool| -> Vec<Value> {
-            let listed = of.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or(&[]).iter();
-            let is = |one: &&Value| matches!(one.str_at(&["type"]), "Approved" | "Denied") == decided;
-            listed.filter(is).cloned().collect()
-        };
-        let certificate = |of: &Value| of.str_at(&["status", "certificate"]).to_owned();
-        let signer = old.str_at(&["spec", "signerName"]);
-        let signs = conditions(new, false) != conditions(old, false) || certificate(new) != certificate(old);
-        for (verb, asked) in [("approve", conditions(new, true) != conditions(old, true)), ("sign", signs)] {
-            if asked && !self.may_use_signer(user, verb, signer) {
-                let why = format!("user not permitted to {verb} requests with signerName \"{signer}\"");
-                let resource = Resource { group: CERTIFICATES, plural: &kind.plural };
-                return Err(Status::forbidden(resource, new.str_at(&["metadata", "name"]), why));
-            }
+    fn may_write_role(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), EscalationError> {
+        // The verb `escalate` applies to the name in the URL, so a POST needs it for all names.
+        let check = |rules: &[Rule]| self.0.check_role(&request.user, &request.namespace, &request.name, rules);
+        check(&Rule::list_from_role(new))?;
+        let aggregates =
+            |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());
+        // An aggregated role may include any current or future rule.
+        if (aggregates(new) || old.is_some_and(aggregates)) && check(&everything()).is_err() {
+            return Err(EscalationError("must have cluster-admin privileges to use the aggregationRule".to_owned()));
         }
         Ok(())
+    }
+
+    /// Approving and denying requires the verb `approve` on the requested signer, and issuing requires `sign`.
+    fn may_decide(&self, request: &Request, new: &Value, old: &Value) -> Result<(), String> {
+        let verb = match request.subresource.as_str() {
+            "approval" => "approve",
+            "status" if new.get("status") != old.get("status") => "sign",
+            _ => return Ok(()),
+        };
+        let signer = old.str_at(&["spec", "signerName"]);
+        if self.may_use_signer(&request.user, verb, signer) {
+            return Ok(());
+        }
+        Err(format!("user not permitted to {verb} requests with signerName \"{signer}\""))
     }
 
     /// A role names one signer, or all of a domain: `example.com/*`.

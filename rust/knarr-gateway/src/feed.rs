@@ -1,11 +1,12 @@
 //! Updates the authorizer from the store: changed roles and bindings, and pods that are bound to nodes or deleted.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use knarr_authz::{Authorizer, RbacKind};
 use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
 use knarr_value::stored;
+use memchr::memmem::Finder;
 
 const PODS: &[u8] = b"core/pods/";
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
@@ -29,6 +30,13 @@ fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
     stored.field("spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
 }
 
+/// Whether a pod has one of the two lists through which it can refer to more objects after it was bound.
+fn may_gain_references(pod: &Record) -> bool {
+    static FIELDS: LazyLock<[Finder<'static>; 2]> =
+        LazyLock::new(|| [Finder::new("\"ephemeralContainers\""), Finder::new("\"resourceClaimStatuses\"")]);
+    FIELDS.iter().any(|field| field.find(&pod.value).is_some())
+}
+
 impl AuthzFeed {
     /// Subscribes, then reads the existing roles and bindings. Concurrent changes are applied twice, which has no effect.
     /// The watch hub must have subscribed before: the authorizer reads a node's pods from its index, which therefore has
@@ -50,7 +58,7 @@ impl AuthzFeed {
     fn change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {
         if key.starts_with(PODS) {
             let (before, now) = (node_of(previous), node_of(record));
-            if before != now {
+            if before != now || record.is_some_and(|record| may_gain_references(record)) {
                 [before, now].into_iter().flatten().for_each(|node| self.authorizer.pods_changed(&node));
             }
         } else if key.starts_with(RBAC)

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use knarr_authz::{Attributes, Authorizer, Decision, Objects, Target, forbidden_message};
+use knarr_authz::{Attributes, Authorizer, Objects};
 use knarr_base::{BoxFuture, Clock, User};
-use knarr_machinery::{Api, Machinery, Request, Resource, Response, Status};
+use knarr_machinery::{Api, Machinery, Request, Response, Status};
 use knarr_store::{KeySpace, StoreError};
-use knarr_value::{Value, stored};
+use knarr_value::{FieldSelector, Value, stored};
 use tokio::sync::watch;
 
+use crate::access;
 use crate::audit::Audit;
 use crate::authn::token::{Signer, Tokens};
 use crate::body::WatchFigures;
@@ -23,6 +24,7 @@ use crate::flow::{Flow, FlowLimits};
 use crate::health::Health;
 use crate::listen;
 use crate::metrics::{Metrics, head};
+use crate::offload::Offload;
 use crate::proxy::kubelet::Kubelets;
 use crate::statics::Statics;
 use crate::tls::ServerTls;
@@ -101,6 +103,7 @@ pub struct Gateway {
     pub health: Health,
     pub(crate) flow: Arc<Flow>,
     pub(crate) unread: Unread,
+    pub(crate) offload: Offload,
     pub(crate) watches: Arc<WatchFigures>,
     /// Replaced when our certificate for kubelets is renewed.
     pub kubelets: ArcSwap<Kubelets>,
@@ -120,6 +123,10 @@ impl Objects for Held {
         let key = format!("core/pods/{namespace}/{name}");
         let record = self.0.store().get(KeySpace::Cluster, key.as_bytes(), None).ok()??;
         Some(stored::decode(&record.value).ok()?.field("spec.nodeName")?.to_owned())
+    }
+
+    fn node_of_object(&self, group: &str, plural: &str, name: &str) -> Option<String> {
+        Some(self.0.read(group, plural, "", name)?.str_at(&["spec", "nodeName"]).to_owned())
     }
 
     fn pods_of_node(&self, node: &str) -> Vec<Value> {
@@ -158,7 +165,8 @@ impl Gateway {
             cold: ColdRoutes::default(),
             health: Health::default(),
             flow: Arc::new(flow),
-            unread: Unread::new(config.flow.unread_bytes, config.flow.wait),
+            unread: Unread::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
+            offload: Offload::new(),
             watches: Arc::default(),
             kubelets: ArcSwap::from_pointee(config.kubelets),
             clock,
@@ -196,17 +204,7 @@ impl Gateway {
 
     /// Checks whether `user` may do this. Errors: 403 with Kubernetes' message.
     pub fn authorize(&self, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let Decision::Denied(reason) = self.authorizer.authorize(user, attributes) else { return Ok(()) };
-        let mut why = forbidden_message(user, attributes);
-        if !reason.is_empty() {
-            why.push_str(": ");
-            why.push_str(&reason);
-        }
-        let (resource, name) = match attributes.target {
-            Target::Resource { group, resource, name, .. } => (Resource { group, plural: resource }, name),
-            Target::Path(_) => (Resource { group: "", plural: "" }, ""),
-        };
-        Err(Status::forbidden(resource, name, why))
+        access::require(&self.authorizer, user, attributes)
     }
 
     /// The text of /metrics.
@@ -246,20 +244,10 @@ impl Gateway {
 /// HTTP.
 impl Api for Gateway {
     fn call(&self, request: Request) -> BoxFuture<Response> {
-        let kind = request.kind.clone();
         let user = request.user.clone();
-        let by_node = node_selected(&request.options.field_selector);
-        let attributes = Attributes {
-            verb: request.verb.as_str(),
-            target: Target::Resource {
-                group: &kind.compiled.group,
-                resource: &kind.compiled.plural,
-                subresource: &request.subresource,
-                namespace: &request.namespace,
-                name: &request.name,
-                node_name: by_node.as_deref(),
-            },
-        };
+        let fields = FieldSelector::parse(&request.options.field_selector).unwrap_or_default();
+        let target = access::target(&request, fields.requires_equal("spec.nodeName"));
+        let attributes = Attributes { verb: request.verb.as_str(), target };
         let allowed = self.authorize(&user, &attributes);
         let verb = request.verb;
         let (mutating, long_running) = (verb.mutates(), verb == knarr_machinery::Verb::Watch);
@@ -275,11 +263,6 @@ impl Api for Gateway {
             }
         })
     }
-}
-
-/// The node that `fieldSelector` names, for the node authorizer.
-fn node_selected(selector: &str) -> Option<String> {
-    crate::path::selector_required(selector, "spec.nodeName")
 }
 
 fn refusal(status: &Status) -> Response {

@@ -2,7 +2,7 @@
 
 use parking_lot::RwLock;
 
-use crate::path::{is_true, query_pairs};
+use crate::query::Query;
 use crate::reply::{Reply, text};
 
 /// Named readiness checks, which parts of the server set. The server is alive if it responds.
@@ -23,7 +23,7 @@ impl Health {
 
     /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: whether the store
     /// serves, which is kube-apiserver's check `etcd`.
-    pub fn answer(&self, path: &str, query: &str, store: bool) -> Option<Reply> {
+    pub fn answer(&self, path: &str, query: &Query<'_>, store: bool) -> Option<Reply> {
         let (endpoint, name) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
         if !matches!(endpoint, "livez" | "readyz" | "healthz") {
             return None;
@@ -41,19 +41,11 @@ impl Health {
                 text(500, format!("internal server error: {name} failed\n"))
             });
         }
-        let mut excluded = Vec::new();
-        let mut verbose = false;
-        for (key, value) in query_pairs(query) {
-            match key.as_ref() {
-                "exclude" => excluded.push(value.into_owned()),
-                "verbose" => verbose = value.is_empty() || is_true(&value),
-                _ => {}
-            }
-        }
+        let verbose = query.flag("verbose");
         let mut lines = String::new();
         let mut healthy = true;
         for (name, passed) in &checks {
-            if excluded.contains(name) {
+            if query.all("exclude").any(|excluded| excluded == name) {
                 lines.push_str(&format!("[+]{name} excluded: ok\n"));
             } else if *passed {
                 lines.push_str(&format!("[+]{name} ok\n"));
@@ -75,7 +67,7 @@ mod tests {
     use super::*;
 
     fn code(health: &Health, path: &str, query: &str) -> u16 {
-        health.answer(path, query, true).map_or(0, |reply| reply.status().as_u16())
+        health.answer(path, &Query::parse(query), true).map_or(0, |reply| reply.status().as_u16())
     }
 
     #[test]

@@ -18,7 +18,7 @@ use knarr_base::{Revision, Term, User};
 use knarr_machinery::Status;
 
 use crate::gateway::Gateway;
-use crate::path::query_pairs;
+use crate::query::Query;
 use crate::reply::{JSON, Reply, reply};
 use crate::{body::ReplyBody, reply as replies};
 
@@ -44,8 +44,8 @@ impl Gateway {
         tokio::time::timeout(wait, news).await.unwrap_or(known)
     }
 
-    pub(crate) async fn leadership(&self, query: &str, user: &User) -> Reply {
-        let known = query_pairs(query).find(|(key, _)| key == "known").map_or(Ok(0), |(_, term)| term.parse());
+    pub(crate) async fn leadership(&self, query: &Query<'_>, user: &User) -> Reply {
+        let known = query.get("known").map_or(Ok(0), str::parse);
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };

@@ -11,6 +11,7 @@
 //! Start reading at [`gateway`], then `serve`. The agent's HTTPS server, [`node_server`], consists of the same parts.
 //! Other hosts reach a working master through the [`forwarder`].
 
+mod access;
 mod audit;
 pub mod authn;
 mod body;
@@ -32,16 +33,22 @@ mod messages;
 pub mod metrics;
 pub mod native;
 mod negotiate;
+mod node_restriction;
 pub mod node_server;
-mod path;
+mod offload;
 pub mod proxy;
+pub mod query;
 mod reply;
+pub mod request_info;
 mod review;
+mod route;
 mod serve;
+mod shares;
 pub mod statics;
 pub mod tls;
 mod unread;
 mod upgrade;
+mod upload;
 mod webhooks;
 
 pub use gateway::{Config, Gateway, SetupError};

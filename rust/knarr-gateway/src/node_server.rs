@@ -27,7 +27,7 @@ use crate::body::{BodyError, ReplyBody};
 use crate::cold::{ColdReply, ColdRequest};
 use crate::listen::{self, Peer, PeerCertificate};
 use crate::log;
-use crate::path;
+use crate::query;
 use crate::reply::{self, JSON, Reply, reply, text};
 use crate::tls::ServerTls;
 use crate::upgrade::{self, splice};
@@ -140,9 +140,10 @@ impl NodeServer {
         let call = ColdRequest {
             user,
             method: parts.method.as_str().to_owned(),
-            path: path::decode(parts.uri.path()).into_owned(),
+            path: query::decode(parts.uri.path()).into_owned(),
+            resource: None,
             params: Vec::new(),
-            query: path::query_pairs(parts.uri.query().unwrap_or_default()).map(own).collect(),
+            query: query::decode_pairs(parts.uri.query().unwrap_or_default()).map(own).collect(),
             headers: headers
                 .filter_map(|(name, value)| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned())))
                 .collect(),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, WARNING};
 use http::{Response, StatusCode};
 use knarr_base::WallTime;
+use knarr_base::limits::WARNINGS_MAX;
 use knarr_machinery::Status;
 
 use crate::body::ReplyBody;
@@ -91,7 +92,7 @@ pub fn retry_after(reply: &mut Reply, seconds: u32) {
 /// `Warning: 299 - "text"`, one header per warning. Control characters become spaces, because they are not allowed in a
 /// header.
 pub fn warnings(reply: &mut Reply, warnings: &[String]) {
-    for warning in warnings {
+    for warning in warnings.iter().take(WARNINGS_MAX) {
         let text: String = warning.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {

@@ -8,8 +8,9 @@ use knarr_value::{Map, Value};
 
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
-use crate::path::{self, ResourcePath, query_pairs};
 use crate::proxy::Target;
+use crate::query::Query;
+use crate::request_info::ResourcePath;
 
 impl Gateway {
     /// Asks about an object that begins with its apiVersion and kind. Returns warnings for the client.
@@ -46,8 +47,8 @@ impl Gateway {
 
     /// Asks about an object that a client has posted to a cold path.
     pub(crate) async fn review_posted(&self, request: &ColdRequest, object: &mut Value) -> Result<Vec<String>, Status> {
-        let info = path::parse(&http::Method::POST, &request.path, "");
-        let Some(at) = info.resource.filter(|at| self.machinery.is_reviewed(&at.group, &at.resource)) else {
+        let Some(at) = request.resource.as_ref().filter(|at| self.machinery.is_reviewed(&at.group, &at.resource))
+        else {
             return Ok(Vec::new());
         };
         for (field, named) in [("name", &at.name), ("namespace", &at.namespace)] {
@@ -59,7 +60,7 @@ impl Gateway {
         for (name, value) in &request.query {
             options.set(name, value)?;
         }
-        self.review(Operation::Create, &request.user, &at, Some(&options), object).await
+        self.review(Operation::Create, &request.user, at, Some(&options), object).await
     }
 
     /// Asks about a stream to a pod, Service or node, before it starts.
@@ -75,7 +76,7 @@ impl Gateway {
 }
 
 /// What a client has requested, as an object: `PodExecOptions` and the like.
-fn stream_options(resource: &str, subresource: &str, rest: &str, query: &str) -> Value {
+fn stream_options(resource: &str, subresource: &str, rest: &str, query: &Query<'_>) -> Value {
     let kind = match (resource, subresource) {
         ("pods", "exec") => "PodExecOptions",
         ("pods", "attach") => "PodAttachOptions",
@@ -87,25 +88,27 @@ fn stream_options(resource: &str, subresource: &str, rest: &str, query: &str) ->
     let mut options = Map::new();
     options.insert("kind", kind);
     options.insert("apiVersion", "v1");
-    let all = |name: &'static str| {
-        query_pairs(query).filter(move |(key, _)| key == name).map(|(_, value)| value.into_owned())
-    };
     match subresource {
         "exec" | "attach" => {
             for flag in ["stdin", "stdout", "stderr", "tty"] {
-                if all(flag).next().is_some_and(|value| !matches!(value.as_str(), "false" | "0")) {
+                if query.flag(flag) {
                     options.insert(flag, true);
                 }
             }
-            if let Some(container) = all("container").next() {
+            if let Some(container) = query.get("container") {
                 options.insert("container", container);
             }
             if subresource == "exec" {
-                options.insert("command", Value::List(all("command").map(Value::from).collect()));
+                options.insert("command", Value::List(query.all("command").map(Value::from).collect()));
             }
         }
         "portforward" => {
-            let ports: Vec<Value> = all("ports").filter_map(|port| port.parse::<i64>().ok()).map(Value::from).collect();
+            let ports: Vec<Value> = query
+                .all("ports")
+                .flat_map(|list| list.split(','))
+                .filter_map(|port| port.parse::<i64>().ok())
+                .map(Value::from)
+                .collect();
             if !ports.is_empty() {
                 options.insert("ports", Value::List(ports));
             }
@@ -123,16 +126,21 @@ mod tests {
     #[test]
     fn streams_are_described_by_their_options() {
         let shown = |subresource, rest, query| {
-            String::from_utf8(knarr_value::json::to_vec(&stream_options("pods", subresource, rest, query)))
-                .expect("text")
+            String::from_utf8(knarr_value::json::to_vec(&stream_options(
+                "pods",
+                subresource,
+                rest,
+                &Query::parse(query),
+            )))
+            .expect("text")
         };
         assert_eq!(
-            shown("exec", "", "command=sh&command=-c&stdin=true&tty=false&container=a"),
+            shown("exec", "", "command=sh&command=-c&stdin=true&tty=False&tty=true&container=a"),
             r#"{"kind":"PodExecOptions","apiVersion":"v1","stdin":true,"container":"a","command":["sh","-c"]}"#
         );
         assert_eq!(
-            shown("portforward", "", "ports=80"),
-            r#"{"kind":"PodPortForwardOptions","apiVersion":"v1","ports":[80]}"#
+            shown("portforward", "", "ports=80,81&ports=82"),
+            r#"{"kind":"PodPortForwardOptions","apiVersion":"v1","ports":[80,81,82]}"#
         );
         assert_eq!(shown("proxy", "a/b", ""), r#"{"kind":"PodProxyOptions","apiVersion":"v1","path":"/a/b"}"#);
     }

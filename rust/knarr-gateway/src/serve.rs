@@ -10,19 +10,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, USER_AGENT};
 use http::request::Parts;
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use knarr_authz::{Attributes, Target};
 use knarr_base::User;
-use knarr_machinery::{self as machinery, KindEntry, Options, Response, Status, Verb};
+use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 
 use crate::audit;
 use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
-use crate::body::{ReplyBody, Upload, WatchBody};
+use crate::body::{ReplyBody, WatchBody};
 use crate::cold::ColdRequest;
 use crate::duration;
 use crate::gateway::Gateway;
@@ -32,21 +31,17 @@ use crate::log;
 use crate::messages;
 use crate::metrics::Labels;
 use crate::negotiate;
-use crate::path::{self, Info, ResourcePath};
+use crate::offload;
 use crate::proxy;
 use crate::reply::{self, AUDIT_ID, JSON, Reply, reply};
+use crate::request_info::{RequestInfo, ResourcePath};
+use crate::route::{self, Route};
 use crate::upgrade;
-
-/// Subresources that stream: they have no time limit, and do not count as current requests.
-const LONG_RUNNING: [&str; 5] = ["log", "exec", "attach", "portforward", "proxy"];
+use crate::upload::Upload;
 
 /// How long a request waits for a leader.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(4);
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
-
-/// How many bytes of a refused body are still read, and for how long.
-const DRAINED_BYTES_MAX: usize = 64 << 20;
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn header<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
@@ -55,8 +50,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> &'a str {
 /// One request in progress, with everything known about it.
 struct Call<'a> {
     parts: &'a Parts,
-    info: &'a Info<'a>,
-    query: &'a str,
+    info: &'a RequestInfo<'a>,
     user: Arc<User>,
     /// None: this process itself.
     peer: Option<&'a Peer>,
@@ -67,23 +61,22 @@ impl Gateway {
     pub(crate) async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let started = Instant::now();
         let (mut parts, body) = request.into_parts();
-        let body = Upload::Network(body);
+        let body = Upload::network(body, parts.version);
         let client = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
         let uri = parts.uri.clone();
-        let query = uri.query().unwrap_or_default();
-        let info = path::parse(&parts.method, uri.path(), query);
+        let info = RequestInfo::parse(&parts.method, uri.path(), uri.query().unwrap_or_default());
         let audit_id = match parts.headers.get(&AUDIT_ID) {
             Some(given) if given.len() <= 64 => given.clone(),
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
         let mut who = None;
-        let admitted = self.decide(|| self.admit(&peer, &parts, &info, query)).await;
+        let admitted = self.decide(|| self.admit(&peer, &parts, &info)).await;
         upgrade::forget_bearer(&mut parts.headers);
         let (mut answer, annotations) = match admitted {
             Err(refused) => (reply::status(&refused), BTreeMap::new()),
             Ok(user) => {
                 who = Some(user.clone());
-                let call = Call { parts: &parts, info: &info, query, user, peer: Some(&peer) };
+                let call = Call { parts: &parts, info: &info, user, peer: Some(&peer) };
                 let work = self.within_bounds(&call, body, client);
                 match &self.audit {
                     Some(_) => Box::pin(audit::noting(work)).await,
@@ -115,17 +108,21 @@ impl Gateway {
         answer
     }
 
-    fn count(&self, method: &Method, info: &Info<'_>, code: u16, took: Duration) {
+    fn count(&self, method: &Method, info: &RequestInfo<'_>, code: u16, took: Duration) {
         let nothing = ResourcePath::default();
         let found = info.resource.as_ref().unwrap_or(&nothing);
-        // An unknown resource is a client's guess, so it gets no metric series of its own.
-        let known =
-            code != 404 || self.machinery.registry().find(&found.group, &found.version, &found.resource).is_some();
+        // Labels name only what the server serves, and unauthenticated clients choose none.
+        let registry = self.machinery.registry();
+        let kind = registry.find(&found.group, &found.version, &found.resource).filter(|_| code != 401);
+        let known = kind.is_some_and(|kind| {
+            found.subresource.is_empty() || kind.compiled.subresource(&found.subresource).is_some()
+        });
         let found = if known { found } else { &nothing };
         let verb = match info.verb {
             "list" => "LIST",
             "watch" => "WATCH",
             "deletecollection" => "DELETECOLLECTION",
+            "" => "other",
             _ => method.as_str(),
         };
         let scope = match (info.resource.is_some(), found.name.is_empty(), found.namespace.is_empty()) {
@@ -163,7 +160,7 @@ impl Gateway {
     }
 
     /// Authentication, impersonation and authorization. Returns the effective user, or the refusal.
-    fn admit(&self, peer: &Peer, parts: &Parts, info: &Info<'_>, query: &str) -> Result<Arc<User>, Status> {
+    fn admit(&self, peer: &Peer, parts: &Parts, info: &RequestInfo<'_>) -> Result<Arc<User>, Status> {
         let identity = authenticate(peer, &parts.headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
         let below = |open: &String| {
             info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -182,18 +179,13 @@ impl Gateway {
         if open {
             return Ok(user);
         }
-        self.permitted(user, parts, info, query)
+        self.permitted(user, parts, info)
     }
 
     /// Impersonation and authorization of a known user.
-    fn permitted(&self, user: Arc<User>, parts: &Parts, info: &Info<'_>, query: &str) -> Result<Arc<User>, Status> {
+    fn permitted(&self, user: Arc<User>, parts: &Parts, info: &RequestInfo<'_>) -> Result<Arc<User>, Status> {
         let user = impersonate(user, &parts.headers, &self.authorizer)?;
-        let selected = |field: &str| path::field_required(query, field);
-        let (mut by_name, mut by_node) = (None, None);
-        if matches!(info.verb, "list" | "watch") {
-            (by_name, by_node) = (selected("metadata.name"), selected("spec.nodeName"));
-        }
-        self.authorize(&user, &attributes(info, by_name.as_deref(), by_node.as_deref()))?;
+        self.authorize(&user, &info.attributes())?;
         Ok(user)
     }
 
@@ -212,17 +204,16 @@ impl Gateway {
         let (mut parts, ()) = request.into_parts();
         parts.headers = headers;
         let uri = parts.uri.clone();
-        let query = uri.query().unwrap_or_default();
-        let info = path::parse(&parts.method, uri.path(), query);
+        let info = RequestInfo::parse(&parts.method, uri.path(), uri.query().unwrap_or_default());
         if info.verb == "watch" {
             return Err(bad(&"a watch does not end"));
         }
         let started = Instant::now();
-        let answer = match self.decide(|| self.permitted(user.clone(), &parts, &info, query)).await {
+        let answer = match self.decide(|| self.permitted(user.clone(), &parts, &info)).await {
             Err(status) => reply::status(&status),
             Ok(user) => {
-                let call = Call { parts: &parts, info: &info, query, user, peer: None };
-                self.within_bounds(&call, Upload::Memory(body), None).await
+                let call = Call { parts: &parts, info: &info, user, peer: None };
+                self.within_bounds(&call, Upload::memory(body), None).await
             }
         };
         self.count(&parts.method, &info, answer.status().as_u16(), started.elapsed());
@@ -241,9 +232,9 @@ impl Gateway {
         let info = call.info;
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
-            || info.resource.as_ref().is_some_and(|found| LONG_RUNNING.contains(&found.subresource.as_ref()));
+            || info.resource.as_ref().is_some_and(route::is_proxied);
         let mutating = !matches!(*call.parts.method.as_str().as_bytes(), [b'G', ..] | [b'H', ..] | [b'O', ..]);
-        let asked = self.flow.ask(&call.user, &attributes(info, None, None), mutating, long_running);
+        let asked = self.flow.ask(&call.user, &info.attributes(), mutating, long_running);
         match asked.place().await {
             Ok(place) => {
                 let mut answer = self.within_time(call, body, upgrade, long_running).await;
@@ -261,7 +252,7 @@ impl Gateway {
         upgrade: Option<hyper::upgrade::OnUpgrade>,
         long_running: bool,
     ) -> Reply {
-        let limit = match duration::timeout(call.query) {
+        let limit = match duration::timeout(&call.info.query) {
             // Only until the stream starts; it waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
@@ -307,32 +298,38 @@ impl Gateway {
                 registry = self.machinery.registry();
             }
             if let Some(kind) = registry.find(&found.group, &found.version, &found.resource) {
-                match self.place(kind, found, call) {
-                    Place::Object => {
+                match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
+                    Route::Object => {
                         let reply = self.object(call, kind.clone(), found, body).await;
                         let watching = call.info.verb == "watch";
                         return if watching { messages::watch(&call.parts.headers, upgrade, reply) } else { reply };
                     }
-                    Place::Node => {
-                        let target =
-                            proxy::Target { info: found, query: call.query, parts: call.parts, user: &call.user };
+                    Route::Node => {
+                        let target = proxy::Target {
+                            info: found,
+                            path: call.info.path,
+                            query: &call.info.query,
+                            parts: call.parts,
+                            user: &call.user,
+                        };
                         return proxy::answer(self, target, body, upgrade).await;
                     }
-                    Place::WrongMethod => return reply::method_not_allowed(),
-                    Place::Elsewhere => {}
+                    Route::WrongMethod => return reply::method_not_allowed(),
+                    Route::NotFound => return reply::not_found(kind.compiled.custom.is_none()),
+                    Route::Cold => {}
                 }
             }
         }
         let path = call.info.path;
         if matches!(call.info.verb, "get" | "head" | "list") {
-            if let Some(reply) = self.statics.answer(path, call.query, &call.parts.headers) {
+            if let Some(reply) = self.statics.answer(path, &call.info.query, &call.parts.headers) {
                 return reply;
             }
-            if let Some(reply) = self.health.answer(path, call.query, self.machinery.store().standing().serves) {
+            if let Some(reply) = self.health.answer(path, &call.info.query, self.machinery.store().standing().serves) {
                 return reply;
             }
             if path == leadership::PATH {
-                return self.leadership(call.query, &call.user).await;
+                return self.leadership(&call.info.query, &call.user).await;
             }
             if path == "/metrics" {
                 let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -357,74 +354,25 @@ impl Gateway {
         }
     }
 
-    /// What a resource's path leads to.
-    fn place(&self, kind: &KindEntry, found: &ResourcePath<'_>, call: &Call<'_>) -> Place {
-        let compiled = &kind.compiled;
-        let named = !found.name.is_empty();
-        let is_namespace = found.group.is_empty() && found.resource == "namespaces";
-        let creating = call.info.verb == "create";
-        if compiled.namespaced != found.in_namespace && !is_namespace {
-            // All namespaces can be listed and watched. A single object is in one namespace.
-            let everywhere = compiled.namespaced && !named;
-            if !everywhere {
-                return Place::Elsewhere;
-            }
-            if !matches!(call.info.verb, "list" | "watch") && !compiled.virtual_kind {
-                return Place::WrongMethod;
-            }
-        }
-        if !found.subresource.is_empty() {
-            let proxied = match found.resource.as_ref() {
-                "pods" => matches!(found.subresource.as_ref(), "log" | "exec" | "attach" | "portforward" | "proxy"),
-                "nodes" | "services" => found.subresource == "proxy",
-                _ => false,
-            };
-            if found.group.is_empty() && proxied {
-                return Place::Node;
-            }
-            let known = compiled.subresources.iter().find(|known| known.name == found.subresource);
-            return match known {
-                Some(known) if !known.cold && found.rest.is_empty() => Place::Object,
-                _ => Place::Elsewhere,
-            };
-        }
-        match call.parts.method.as_str() {
-            _ if compiled.virtual_kind => Place::Elsewhere,
-            _ if !compiled.verbs.iter().any(|verb| verb == call.info.verb) => Place::WrongMethod,
-            "GET" | "HEAD" | "DELETE" => Place::Object,
-            "POST" if creating && !named => Place::Object,
-            "PUT" | "PATCH" if named => Place::Object,
-            _ => Place::WrongMethod,
-        }
-    }
-
-    /// Reads the body. Errors: 413 if it is too large, 400 if it is incomplete.
-    async fn body(&self, body: Upload) -> Result<Bytes, Status> {
-        let body = match body {
-            Upload::Memory(bytes) if bytes.len() > self.body_bytes_max => {
-                return Err(Status::body_too_large(self.body_bytes_max));
-            }
-            Upload::Memory(bytes) => return Ok(bytes),
-            Upload::Network(body) => body,
-        };
-        if http_body::Body::is_end_stream(&body) {
-            return Ok(Bytes::new());
-        }
-        match read_body(body, self.body_bytes_max).await {
-            Ok(Some(bytes)) => Ok(bytes),
-            Ok(None) => Err(Status::body_too_large(self.body_bytes_max)),
-            Err(error) => Err(Status::bad_request(format!("reading the body: {error}"))),
-        }
-    }
-
     async fn object(&self, call: &Call<'_>, kind: Arc<KindEntry>, found: &ResourcePath<'_>, body: Upload) -> Reply {
-        match self.object_request(call, kind, found, body).await {
-            Ok(request) => {
-                let reply = self.respond(Box::pin(self.machinery.handle(request)).await, call.peer);
-                self.unread.hold(reply, self.request_timeout).await
-            }
-            Err(status) => reply::status(&status),
+        let request = match self.object_request(call, kind, found, body).await {
+            Ok(request) => request,
+            Err(status) => return reply::status(&status),
+        };
+        if matches!(request.verb, Verb::List | Verb::Watch) {
+            return Box::pin(self.unread.hold_list(&call.user.name, || self.handle(call, request.clone()))).await;
         }
+        let reply = self.handle(call, request).await;
+        self.unread.hold(&call.user.name, reply).await
+    }
+
+    async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
+        let response = if offload::is_expensive(&self.machinery, call.info, &request) {
+            self.offload.run(&call.user.name, self.machinery.call(request)).await
+        } else {
+            Box::pin(self.machinery.handle(request)).await
+        };
+        self.respond(response, call.peer)
     }
 
     async fn object_request(
@@ -443,8 +391,8 @@ impl Gateway {
         let mut options = Options { user_agent: agent.into(), ..Options::default() };
         // Browsers, curl and Wget get indented JSON, like from kube-apiserver. If `pretty` is in the query, it decides.
         options.pretty = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix));
-        for (name, value) in path::query_pairs(call.query) {
-            options.set(&name, &value)?;
+        for (name, value) in call.info.query.pairs() {
+            options.set(name, value)?;
         }
         options.term = self.decided_in(headers, &call.user)?;
         options.turn = if verb == Verb::Watch { call.peer.map_or(0, |peer| peer.turn) } else { 0 };
@@ -454,7 +402,7 @@ impl Gateway {
             name: found.name.as_ref().into(),
             subresource: found.subresource.as_ref().into(),
             user: call.user.clone(),
-            body: self.body(body).await?,
+            body: body.read(self.body_bytes_max).await?,
             content_type: header(headers, &CONTENT_TYPE).into(),
             accept,
             options,
@@ -492,15 +440,12 @@ impl Gateway {
         // this server, and work without a leader.
         let current = if call.info.resource.is_some() { self.machinery.barrier().await.map(drop) } else { Ok(()) };
         let body = match current {
-            Ok(()) => self.body(body).await,
+            Ok(()) => body.read(self.body_bytes_max).await,
             Err(status) => Err(status),
         };
         let body = match body {
             Ok(body) => body,
             Err(status) => return reply::status(&status),
-        };
-        let own = |(key, value): (std::borrow::Cow<'_, str>, std::borrow::Cow<'_, str>)| {
-            (key.into_owned(), value.into_owned())
         };
         // Credentials are removed here; a handler gets the user.
         let headers = call.parts.headers.iter().filter(|(name, _)| **name != AUTHORIZATION);
@@ -508,14 +453,20 @@ impl Gateway {
             user: call.user.clone(),
             method: call.parts.method.as_str().to_owned(),
             path: call.info.path.to_owned(),
+            resource: call.info.resource.as_ref().map(ResourcePath::detached),
             params,
-            query: path::query_pairs(call.query).map(own).collect(),
+            query: call.info.query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             headers: headers
                 .filter_map(|(name, value)| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned())))
                 .collect(),
             body,
         };
-        match handler.call(request).await {
+        let response = if offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body) {
+            self.offload.run(&call.user.name, handler.call(request)).await
+        } else {
+            handler.call(request).await
+        };
+        match response {
             Ok(answer) => {
                 let content_type = HeaderValue::from_str(&answer.content_type).unwrap_or(JSON);
                 let mut reply = reply(answer.code, content_type, ReplyBody::whole(vec![answer.body]));
@@ -534,63 +485,4 @@ impl Gateway {
             }
         }
     }
-}
-
-/// What a request is about. name, node: what a list or watch selects by its fields.
-fn attributes<'a>(info: &'a Info<'a>, name: Option<&'a str>, node: Option<&'a str>) -> Attributes<'a> {
-    let target = match &info.resource {
-        None => Target::Path(info.path),
-        Some(found) => Target::Resource {
-            group: &found.group,
-            resource: &found.resource,
-            subresource: &found.subresource,
-            namespace: &found.namespace,
-            name: if found.name.is_empty() { name.unwrap_or_default() } else { &found.name },
-            node_name: node,
-        },
-    };
-    Attributes { verb: info.verb, target }
-}
-
-/// The body, or None when it is larger than `max`. What is too large is read to its end, within bounds, and thrown away: a client
-/// that is still writing when the connection closes does not see why.
-async fn read_body(mut body: Incoming, max: usize) -> Result<Option<Bytes>, hyper::Error> {
-    let mut first = Bytes::new();
-    let mut joined = BytesMut::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame?.into_data() else { continue };
-        if first.len() + joined.len() + data.len() > max {
-            let drain = async {
-                let mut left = DRAINED_BYTES_MAX;
-                while let Some(Ok(frame)) = body.frame().await {
-                    left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-                    if left == 0 {
-                        break;
-                    }
-                }
-            };
-            // Whether it ended in time does not change the response.
-            let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain).await;
-            return Ok(None);
-        }
-        if first.is_empty() && joined.is_empty() {
-            // Most bodies are a single frame, which is used without copying.
-            first = data;
-        } else {
-            joined.extend_from_slice(&std::mem::take(&mut first));
-            joined.extend_from_slice(&data);
-        }
-    }
-    Ok(Some(if joined.is_empty() { first } else { joined.freeze() }))
-}
-
-/// The target of a resource's path.
-enum Place {
-    /// To the machinery.
-    Object,
-    /// To the pod's or the node's kubelet.
-    Node,
-    WrongMethod,
-    /// Not an object of the kind, but perhaps a document or a cold route.
-    Elsewhere,
 }

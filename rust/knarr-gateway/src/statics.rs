@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::body::ReplyBody;
 use crate::negotiate;
+use crate::query::Query;
 use crate::reply::{Reply, reply};
 
 /// One representation of a document.
@@ -54,7 +55,7 @@ impl Statics {
     }
 
     /// The response, or None if there is no document at `path`.
-    pub fn answer(&self, path: &str, query: &str, headers: &HeaderMap) -> Option<Reply> {
+    pub fn answer(&self, path: &str, query: &Query<'_>, headers: &HeaderMap) -> Option<Reply> {
         let table = self.table.load();
         let forms = table.get(path).or_else(|| table.get(path.trim_end_matches('/')))?;
         let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok());
@@ -86,8 +87,10 @@ impl Statics {
             answer_headers.insert(ETAG, value);
         }
         // OpenAPI v3 documents are requested with `?hash=`: a changed document has another URL.
-        if document.immutable && query.contains("hash=") {
-            let value = if query.contains(&document.etag) { "public, immutable" } else { "no-cache, private" };
+        if document.immutable
+            && let Some(hash) = query.get("hash")
+        {
+            let value = if hash == document.etag { "public, immutable" } else { "no-cache, private" };
             answer_headers.insert(CACHE_CONTROL, HeaderValue::from_static(value));
         }
         Some(reply)
@@ -115,7 +118,7 @@ mod tests {
     fn the_form_asked_for_is_answered() {
         let statics = statics();
         let body = |accept: &'static str| match statics
-            .answer("/api", "", &headers(&[("accept", accept)]))
+            .answer("/api", &Query::parse(""), &headers(&[("accept", accept)]))
             .expect("there")
             .into_body()
         {
@@ -124,23 +127,26 @@ mod tests {
         };
         assert_eq!(body("application/json;as=List;v=v2;g=x,application/json"), "grouped");
         assert_eq!(body("application/json, */*"), "plain");
-        assert_eq!(statics.answer("/api", "", &headers(&[("accept", "text/css")])).expect("there").status(), 406);
+        assert_eq!(
+            statics.answer("/api", &Query::parse(""), &headers(&[("accept", "text/css")])).expect("there").status(),
+            406
+        );
         let content_type = HeaderValue::from_static("application/jwk-set+json");
         statics.set("/keys", Document { content_type, body: "{}".into(), etag: String::new(), immutable: false });
         let json = headers(&[("accept", "application/json")]);
-        let code = statics.answer("/keys", "", &json).map(|reply| reply.status().as_u16());
+        let code = statics.answer("/keys", &Query::parse(""), &json).map(|reply| reply.status().as_u16());
         assert_eq!(code, Some(200), "the only form there is");
-        assert!(statics.answer("/apix", "", &HeaderMap::new()).is_none());
+        assert!(statics.answer("/apix", &Query::parse(""), &HeaderMap::new()).is_none());
     }
 
     #[test]
     fn a_known_etag_is_304_and_a_hashed_url_is_kept_for_good() {
         let statics = statics();
-        let reply = statics.answer("/api", "", &headers(&[("if-none-match", "\"E1\"")])).expect("there");
+        let reply = statics.answer("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E1\"")])).expect("there");
         assert_eq!((reply.status().as_u16(), reply.body().len()), (304, Some(0)));
-        let reply = statics.answer("/api", "hash=E1", &HeaderMap::new()).expect("there");
+        let reply = statics.answer("/api", &Query::parse("hash=E1"), &HeaderMap::new()).expect("there");
         assert_eq!(reply.headers()[CACHE_CONTROL], "public, immutable");
-        let reply = statics.answer("/api", "", &headers(&[("if-none-match", "\"E0\"")])).expect("there");
+        let reply = statics.answer("/api", &Query::parse(""), &headers(&[("if-none-match", "\"E0\"")])).expect("there");
         assert_eq!((reply.status().as_u16(), &reply.headers()[ETAG]), (200, &HeaderValue::from_static("\"E1\"")));
     }
 }

@@ -1,56 +1,87 @@
 //! Limits the memory of large responses that clients have not read yet, and how long they may take.
 //!
 //! Without this, a client could request large lists, read none of them, and keep each in memory as long as its
-//! connection lasts. So these responses share a budget. If a client has not read its response when the request's time
-//! is over, the response is dropped and the stream breaks off.
+//! connection lasts. So these responses share a budget, of which one user gets a quarter. If a client has not read its
+//! response when the request's time is over, the response is dropped and the stream breaks off.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_machinery::Status;
-use tokio::sync::Semaphore;
 
 use crate::body::{Held, ReplyBody};
 use crate::reply::{self, Reply};
+use crate::shares::{Reservation, Shares};
 
 /// Smaller responses are not counted, because the buffers of their connections need as much.
 const SMALL_BYTES: usize = 64 << 10;
 /// The unit in which the budget is counted.
 const PIECE_BYTES: usize = 4 << 10;
 
+/// This many users can use their whole share of the budget at once.
+const SHARES: u32 = 4;
+
 /// The budget of a server.
 pub struct Unread {
-    room: Arc<Semaphore>,
-    pieces_max: usize,
+    budget: Shares,
+    pieces_max: u32,
     /// How long a response waits for space in the budget.
     wait: Duration,
+    /// How long a client may take to read a response.
+    limit: Duration,
 }
 
 impl Unread {
-    pub fn new(bytes_max: usize, wait: Duration) -> Self {
-        let pieces_max = (bytes_max / PIECE_BYTES).clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
-        Self { room: Arc::new(Semaphore::new(pieces_max)), pieces_max, wait }
+    pub fn new(bytes_max: usize, wait: Duration, limit: Duration) -> Self {
+        let pieces_max = u32::try_from(bytes_max / PIECE_BYTES).unwrap_or(u32::MAX).max(SHARES);
+        Self { budget: Shares::new(pieces_max, pieces_max / SHARES), pieces_max, wait, limit }
     }
 
-    /// Counts a response until it has been read, for at most `limit`. One that is larger than the budget needs all of
-    /// it. If there is no space in time, it is dropped, and the client gets a 429.
-    pub async fn hold(&self, mut reply: Reply, limit: Duration) -> Reply {
-        let bytes = reply.body().weight();
-        if bytes <= SMALL_BYTES {
-            return reply;
+    /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
+    pub async fn hold(&self, user: &str, reply: Reply) -> Reply {
+        let Some(pieces) = self.pieces(&reply) else { return reply };
+        match tokio::time::timeout(self.wait, self.budget.reserve(user, pieces)).await {
+            Ok(room) => self.counted(reply, room),
+            Err(_) => too_many(),
         }
-        let pieces = bytes.div_ceil(PIECE_BYTES).min(self.pieces_max);
-        let room = self.room.clone().acquire_many_owned(u32::try_from(pieces).unwrap_or(u32::MAX));
-        let Ok(Ok(room)) = tokio::time::timeout(self.wait, room).await else {
-            return reply::status(&Status::too_many_requests("too many requests, please try again later", 1));
+    }
+
+    /// Like `hold`, for a list. It must not wait in memory, so it is dropped and built again when there is space.
+    pub async fn hold_list<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
+        let reply = build().await;
+        let Some(pieces) = self.pieces(&reply) else { return reply };
+        if let Some(room) = self.budget.try_reserve(user, pieces) {
+            return self.counted(reply, room);
+        }
+        drop(reply);
+        let Ok(room) = tokio::time::timeout(self.wait, self.budget.reserve(user, pieces)).await else {
+            return too_many();
         };
-        let body = std::mem::replace(reply.body_mut(), ReplyBody::Empty);
-        *reply.body_mut() = ReplyBody::Held(Held::new(body, room, limit));
-        reply
+        let reply = build().await;
+        // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
+        if self.pieces(&reply).unwrap_or(0) as usize > 2 * room.units() {
+            too_many()
+        } else {
+            self.counted(reply, room)
+        }
+    }
+
+    /// None for a small response. Even the largest one leaves a share for other users.
+    fn pieces(&self, reply: &Reply) -> Option<u32> {
+        let bytes = reply.body().weight();
+        let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
+        (bytes > SMALL_BYTES).then(|| pieces.min(self.pieces_max - self.pieces_max / SHARES))
+    }
+
+    fn counted(&self, reply: Reply, room: Reservation) -> Reply {
+        reply.map(|body| ReplyBody::Held(Held::new(body, room, self.limit)))
     }
 
     /// Bytes of unread responses, for /metrics.
     pub fn bytes(&self) -> usize {
-        (self.pieces_max - self.room.available_permits().min(self.pieces_max)) * PIECE_BYTES
+        (self.pieces_max as usize - self.budget.available()) * PIECE_BYTES
     }
+}
+
+fn too_many() -> Reply {
+    reply::status(&Status::too_many_requests("too many requests, please try again later", 1))
 }

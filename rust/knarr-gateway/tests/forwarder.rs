@@ -43,7 +43,7 @@ fn master(pki: &Pki) -> Master {
             }
             let health = health::Health::default();
             health.set("own", code == 200);
-            health.answer(request.uri().path(), "", true).expect("a health path")
+            health.answer(request.uri().path(), &Default::default(), true).expect("a health path")
         })
     });
     let served = listen::serve(

@@ -412,7 +412,25 @@ async fn an_unreachable_node_is_named() {
     let (world, _cri) = node_world().await;
     let admin = world.admin();
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound").port();
-    let (code, body) = admin.ask("GET", &format!("/api/v1/nodes/n:{free}/proxy/metrics"), &[], "").await;
+    set_kubelet_port(&world, free).await;
+    let (code, body) = admin.ask("GET", "/api/v1/nodes/n/proxy/metrics", &[], "").await;
     let words = format!("error dialing backend: dial tcp 127.0.0.1:{free}: connect: connection refused");
     assert!(code == 500 && body.contains(&words), "{code} {body}");
+}
+
+async fn set_kubelet_port(world: &World, port: u16) {
+    let patch = format!(r#"{{"status":{{"daemonEndpoints":{{"kubeletEndpoint":{{"Port":{port}}}}}}}}}"#);
+    let headers = [("content-type", "application/merge-patch+json")];
+    assert_eq!(world.admin().ask("PATCH", "/api/v1/nodes/n", &headers, &patch).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_proxy_gives_no_access_to_the_api() {
+    let (world, _cri) = node_world().await;
+    let admin = world.admin();
+    let port = admin.address.port();
+    let (code, body) = admin.ask("GET", &format!("/api/v1/nodes/https:n:{port}/proxy/api/v1/secrets"), &[], "").await;
+    assert!(code == 400 && body.contains("address not allowed"), "{code} {body}");
+    set_kubelet_port(&world, port).await;
+    assert_eq!(admin.ask("GET", "/api/v1/nodes/n/proxy/api/v1/secrets", &[], "").await.0, 401);
 }

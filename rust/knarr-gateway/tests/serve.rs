@@ -342,3 +342,20 @@ async fn answers_that_nobody_reads_are_let_go() {
         "it breaks off, and does not end as if it were whole"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unread_lists_of_one_user_leave_room_for_others() {
+    let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };
+    let world = World::with("127.0.0.1:0", flow, Duration::from_secs(60));
+    let (admin, other) = (world.admin(), world.client(Some(&world.pki.client("other", &["system:masters"]))));
+    let path = "/api/v1/namespaces/default/configmaps";
+    let body = format!(r#"{{"metadata":{{"name":"a"}},"data":{{"a":"{}"}}}}"#, "x".repeat(600_000));
+    assert_eq!(admin.ask("POST", path, &[JSON], &body).await.0, 201);
+    let mut lazy = admin.h2_taking(1 << 10).await;
+    let mut unread = Vec::new();
+    for _ in 0..4 {
+        unread.push(lazy.send_request(admin.request("GET", path, &[], "")).await.expect("headers"));
+    }
+    assert_eq!(unread.iter().map(|response| response.status().as_u16()).collect::<Vec<_>>(), [200, 429, 429, 429]);
+    assert_eq!(other.ask("GET", path, &[], "").await.0, 200);
+}

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use knarr_admission::{Access, Target, Verdict};
 use knarr_base::{BoxFuture, User};
-use knarr_schema::{CompiledKind, FieldError, HookSteps};
+use knarr_schema::{FieldError, HookSteps};
 use knarr_value::{Str, Value};
 
 use crate::registry::KindEntry;
-use crate::request::Verb;
+use crate::request::{Request, Verb};
 use crate::status::Status;
 
 /// A call of one hook, which must be a pure function of this.
@@ -53,7 +53,10 @@ pub trait Webhooks: Send + Sync {
 /// Refuses valid writes that would grant too much (privilege escalation). It is called last, with the object as it
 /// would be stored, and decides immediately from its own data.
 pub trait Guard: Send + Sync {
-    fn may_write(&self, user: &User, kind: &CompiledKind, new: &Value, old: Option<&Value>) -> Result<(), Status>;
+    fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status>;
+
+    /// Whether an update or apply may create its object. The request was authorized only for its own verb.
+    fn may_create(&self, request: &Request) -> Result<(), Status>;
 
     /// Whether a user may do something, for conditions and policies that ask.
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;

@@ -88,7 +88,7 @@ fn parsed(address: &str) -> PyResult<IpAddr> {
 
 /// A link-local IPv6 address names its interface: `fe80::1%eth0`.
 fn upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
-    if !address.split_once('%').is_some_and(|(ip, _)| ip.parse::<Ipv6Addr>().is_ok()) {
+    if address.split_once('%').is_none_or(|(ip, _)| ip.parse::<Ipv6Addr>().is_err()) {
         return Ok(SocketAddr::new(parsed(address)?, port));
     }
     let scoped = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());

@@ -22,7 +22,7 @@ pub fn impersonate(user: Arc<User>, headers: &HeaderMap, authorizer: &Authorizer
     let uid = texts("impersonate-uid").into_iter().next().unwrap_or_default();
     let extra_names = headers.keys().filter_map(|key| key.as_str().strip_prefix(EXTRA));
     let extra: Vec<(String, Vec<String>)> =
-        extra_names.map(|key| (crate::path::decode(key).into_owned(), texts(&format!("{EXTRA}{key}")))).collect();
+        extra_names.map(|key| (crate::query::decode(key).into_owned(), texts(&format!("{EXTRA}{key}")))).collect();
     if name.is_empty() {
         if groups.is_empty() && uid.is_empty() && extra.is_empty() {
             return Ok(user);

@@ -20,6 +20,10 @@ use crate::listen::{Peer, PeerCertificate};
 use crate::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, Tokens};
 
+/// The user of the certificate that the server shows to nodes. A node chooses its own address and port, so it can point
+/// the server's proxy at an API server. There the certificate must be worthless, whatever its groups are.
+const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
+
 /// The result of authentication.
 #[derive(Clone, Debug)]
 pub enum Identity {
@@ -33,6 +37,7 @@ pub enum Identity {
 /// A valid client certificate has priority over a token. `now`: seconds since the epoch.
 pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: &dyn Objects, now: i64) -> Identity {
     match &peer.certificate {
+        PeerCertificate::User { user, .. } if user.name == KUBELET_CLIENT => return Identity::Refused,
         PeerCertificate::User { user, not_after } if now <= *not_after => return Identity::User(user.clone()),
         PeerCertificate::User { .. } | PeerCertificate::Invalid => return Identity::Refused,
         PeerCertificate::None => {}

@@ -8,7 +8,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub fn user(leaf: &[u8]) -> Option<(User, i64)> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
     let subject = certificate.subject();
-    let name = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
+    // Of several common names, Go uses the last. That is the one that kubectl shows to whoever approves a request.
+    let name = subject.iter_common_name().last()?.as_str().ok()?.to_owned();
     if name.is_empty() {
         return None;
     }

@@ -10,6 +10,7 @@ use knarr_value::{Value, value};
 use super::{Route, check_namespace, param, texts};
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
+use crate::node_restriction::check_audience;
 
 const GROUP: &str = "authentication.k8s.io";
 
@@ -31,9 +32,12 @@ const BOUND: [(&str, &str); 3] = [("Pod", "pods"), ("Secret", "secrets"), ("Node
 
 fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Result<(), Status> {
     let (namespace, account) = (param(request, "namespace"), param(request, "name"));
-    check_names(wanted, namespace, account)?;
+    check_namespace(wanted, namespace)?;
     let whom = (("", "serviceaccounts"), "token", namespace, account);
     gateway.machinery.admit_asked(&request.user, whom, wanted)?;
+    check_audience(&gateway.machinery, &gateway.authorizer, &request.user, (namespace, account), wanted)
+        .map_err(|why| Status::forbidden(Resource { group: "", plural: "serviceaccounts" }, account, why))?;
+    check_name(wanted, account)?;
     let seconds = match wanted.path(&["spec", "expirationSeconds"]) {
         None | Some(Value::Null) => 3600,
         Some(given) => {
@@ -95,13 +99,13 @@ fn invalid(name: &str, causes: Vec<(&str, String)>) -> Status {
     Status::invalid(GROUP, "TokenRequest", name, causes.collect())
 }
 
-fn check_names(wanted: &Value, namespace: &str, name: &str) -> Result<(), Status> {
+fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
     let given = wanted.str_at(&["metadata", "name"]);
     if !given.is_empty() && given != name {
         let wrong = format!("Invalid value: \"{given}\": must match the service account name if specified");
         return Err(invalid(name, vec![("metadata.name", wrong)]));
     }
-    check_namespace(wanted, namespace)
+    Ok(())
 }
 
 fn check_seconds(seconds: i64) -> Result<(), Status> {

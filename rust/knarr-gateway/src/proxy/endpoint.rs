@@ -1,10 +1,11 @@
-//! pods/proxy and services/proxy: the server forwards a request for any path to a pod.
+//! pods/proxy, services/proxy and nodes/proxy: the server forwards a request for any path to a pod or node.
 //!
 //! ```text
 //!  pods/[SCHEME:]POD[:PORT]/proxy/PATH          without PORT: the pod's first port
 //!  services/[SCHEME:]SERVICE[:PORT]/proxy/PATH  one of the Service's pods; PORT is the port's name or number
+//!  nodes/[SCHEME:]NODE[:PORT]/proxy/PATH        without PORT: the kubelet
 //! ```
-//! Source: kubernetes `pkg/registry/core/{pod,service}`, ResourceLocation; apimachinery
+//! Source: kubernetes `pkg/registry/core/{pod,service,node}`, ResourceLocation; apimachinery
 //! `pkg/util/proxy/upgradeaware.go`.
 
 use std::net::IpAddr;
@@ -20,13 +21,15 @@ use hyper::upgrade::OnUpgrade;
 use knarr_machinery::{Machinery, Status};
 use knarr_value::Value;
 
-use super::Target;
 use super::links::{Links, Page};
 use super::locate::{self, Address};
 use super::raw::{self, Backend};
-use crate::body::{ReplyBody, Upload};
+use super::{Target, kubelet};
+use crate::body::ReplyBody;
 use crate::gateway::Gateway;
+use crate::query::Query;
 use crate::reply::{Reply, failure};
+use crate::upload::Upload;
 use crate::{tls, upgrade};
 
 /// A pod's headers for browsers (CORS) do not apply to the API server's origin.
@@ -53,18 +56,17 @@ pub async fn answer(
         true => service_address(&gateway.machinery, &info.namespace, &info.name, &name)?,
         false => pod_address(&gateway.machinery, &info.namespace, &name)?,
     };
-    let whole = target.parts.uri.path();
+    let whole = target.path;
     let reads = matches!(target.parts.method, Method::GET | Method::HEAD);
     if reads && info.rest.is_empty() && !whole.ends_with('/') && upgrade::wanted(&target.parts.headers).is_none() {
         return Ok(to_the_root(whole, target.query));
     }
     let slash = if info.rest.is_empty() || !whole.ends_with('/') { "" } else { "/" };
-    let separator = if target.query.is_empty() { "" } else { "?" };
     let client_host = target.parts.headers.get(HOST).and_then(|host| host.to_str().ok());
     let client_host = client_host.or_else(|| Some(target.parts.uri.authority()?.as_str())).unwrap_or_default();
     let backend = Backend {
         address: &address,
-        path: format!("/{}{slash}{separator}{}", info.rest, target.query),
+        path: target.query.append_to(&format!("/{}{slash}", info.rest)),
         host: client_host.to_owned(),
         // We cannot verify a pod's certificate; clients that need this have to encrypt end to end.
         tls: name.https.then(tls::unverified).transpose().map_err(Status::internal)?,
@@ -81,12 +83,34 @@ pub async fn answer(
     Ok(reply)
 }
 
+/// Only the kubelet's port gets the server's client certificate. It may be on loopback, because the kubelet has to show
+/// a certificate of the cluster. Any other port is treated like a pod's.
+pub async fn node(
+    gateway: &Gateway,
+    target: Target<'_>,
+    body: Upload,
+    client: Option<OnUpgrade>,
+) -> Result<Reply, Status> {
+    let invalid = || Status::bad_request(format!("invalid node request {:?}", target.info.name));
+    let name = Name::parse(&target.info.name).ok_or_else(invalid)?;
+    let node = locate::address(&gateway.machinery, name.name)?;
+    let port = if name.port.is_empty() { node.port } else { name.port.parse().map_err(|_| invalid())? };
+    let (address, tls) = if port == node.port {
+        (node, Some(gateway.kubelets.load().tls.clone()))
+    } else {
+        (checked(&node.host, port)?, name.https.then(tls::unverified).transpose().map_err(Status::internal)?)
+    };
+    let path = target.query.append_to(&format!("/{}", target.info.rest));
+    let backend =
+        Backend { address: &address, path, host: address.to_string(), tls, unreachable: kubelet::unreachable };
+    raw::forward(target, &backend, body, client).await
+}
+
 /// Relative links of a page work only if its path ends with a slash.
-fn to_the_root(path: &str, query: &str) -> Reply {
-    let separator = if query.is_empty() { "" } else { "?" };
+fn to_the_root(path: &str, query: &Query<'_>) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    if let Ok(location) = HeaderValue::from_str(&format!("{path}/{separator}{query}")) {
+    if let Ok(location) = HeaderValue::from_str(&query.append_to(&format!("{path}/"))) {
         reply.headers_mut().insert(LOCATION, location);
     }
     reply
@@ -163,7 +187,7 @@ fn address_of(pod: &Value) -> &str {
 /// Errors: 400 for the address of a machine instead of a pod, because a pod's status could name one of the server's
 /// own.
 fn checked(address: &str, port: u16) -> Result<Address, Status> {
-    let allowed = match address.parse() {
+    let allowed = match address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(IpAddr::V4(ip)) => {
             !(ip.is_unspecified() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast())
         }
@@ -231,7 +255,9 @@ mod tests {
 
     #[test]
     fn addresses_of_the_server_itself_are_refused() {
-        for refused in ["", "127.0.0.1", "0.0.0.0", "169.254.169.254", "224.0.0.1", "::1", "fe80::1", "x"] {
+        for refused in
+            ["", "127.0.0.1", "0.0.0.0", "169.254.169.254", "224.0.0.1", "::1", "::ffff:127.0.0.1", "fe80::1", "x"]
+        {
             assert_eq!(checked(refused, 80).expect_err(refused).message, "address not allowed");
         }
         assert_eq!(checked("10.0.0.7", 80).expect("a pod's").to_string(), "10.0.0.7:80");

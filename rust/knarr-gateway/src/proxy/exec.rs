@@ -20,7 +20,7 @@ use super::channels::{Channels, message};
 use super::locate::Address;
 use super::{Kubelets, Target, channels, kubelet, locate, raw, upgrade_wanted};
 use crate::gateway::Gateway;
-use crate::path::{is_true, query_pairs};
+use crate::query::Query;
 use crate::reply::Reply;
 use crate::upgrade::{self, Socket};
 
@@ -39,7 +39,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     let wanted = upgrade_wanted(&target)?;
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
     let pod = locate::pod(&gateway.machinery, namespace, name)?;
-    let container = locate::container(&pod, &target.query("container"))?;
+    let container = locate::container(&pod, target.query.get("container").unwrap_or_default())?;
     let unassigned = || Status::bad_request(format!("pod {name} does not have a host assigned"));
     let node = locate::pod_node(&gateway.machinery, &pod)?.ok_or_else(unassigned)?;
     let path = format!("/{verb}/{namespace}/{name}/{container}?{}", kubelet_query(streams, &command));
@@ -68,19 +68,9 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
 }
 
 /// The options in the client's query.
-fn options(query: &str) -> (Streams, Vec<String>) {
-    let (mut streams, mut command) = (Streams::default(), Vec::new());
-    for (key, value) in query_pairs(query) {
-        match key.as_ref() {
-            "stdin" => streams.stdin = is_true(&value),
-            "stdout" => streams.stdout = is_true(&value),
-            "stderr" => streams.stderr = is_true(&value),
-            "tty" => streams.tty = is_true(&value),
-            "command" => command.push(value.into_owned()),
-            _ => {}
-        }
-    }
-    (streams, command)
+fn options(query: &Query<'_>) -> (Streams, Vec<String>) {
+    let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| query.flag(name));
+    (Streams { stdin, stdout, stderr, tty }, query.all("command").map(str::to_owned).collect())
 }
 
 fn kubelet_query(streams: Streams, command: &[String]) -> String {
@@ -202,7 +192,7 @@ mod tests {
     #[test]
     fn the_kubelets_query_has_its_own_names() {
         let (streams, command) =
-            options("command=sh&command=-c&command=ls+%2F&stdin=true&stdout=1&stderr=false&container=c");
+            options(&Query::parse("command=sh&command=-c&command=ls+%2F&stdin=true&stdout=1&stderr=false&container=c"));
         assert_eq!(command, ["sh", "-c", "ls /"]);
         assert_eq!(kubelet_query(streams, &command), "input=1&output=1&command=sh&command=-c&command=ls%20%2F");
     }

@@ -13,7 +13,7 @@ use knarr_stream::channel::{CHANNELS_MAX, Input, Output, Protocol};
 use knarr_stream::spdy::{Headers, Role, Session, StreamId};
 
 use super::channels::{self, Channels};
-use crate::path::query_pairs;
+use crate::query::Query;
 use crate::upgrade::Socket;
 
 /// The supported subprotocols.
@@ -22,9 +22,9 @@ pub const SPOKEN: [Protocol; 2] = [Protocol::V4, Protocol::V4Base64];
 const PORTS_MAX: usize = CHANNELS_MAX as usize / 2;
 
 /// The ports in a query. Errors: 400 with kubelet's message.
-pub fn ports(query: &str) -> Result<Vec<u16>, Status> {
+pub fn ports(query: &Query<'_>) -> Result<Vec<u16>, Status> {
     let mut ports = Vec::new();
-    for (_, value) in query_pairs(query).filter(|(key, _)| key == "ports") {
+    for value in query.all("ports") {
         for text in value.split(',') {
             let port: u16 =
                 text.parse().map_err(|_| Status::bad_request(format!("unable to parse \"{text}\" as a port")))?;
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn ports_are_read_from_the_query() {
-        let words = |query: &str| ports(query).map_err(|status| status.message);
+        let words = |query: &str| ports(&Query::parse(query)).map_err(|status| status.message);
         assert_eq!(words("ports=80&ports=443,8080"), Ok(vec![80, 443, 8080]));
         assert_eq!(words("ports=0"), Err("port \"0\" must be > 0".to_owned()));
         assert_eq!(words("ports=http"), Err("unable to parse \"http\" as a port".to_owned()));

@@ -7,7 +7,7 @@ use knarr_machinery::{Cause, Status};
 use super::{Target, kubelet, locate};
 use crate::body::{BodyError, ReplyBody};
 use crate::gateway::Gateway;
-use crate::path::{is_true, query_pairs};
+use crate::query::Query;
 use crate::reply::{Reply, TEXT, failure, reply};
 
 /// Query parameters passed on to the kubelet, and whether each is a boolean.
@@ -23,13 +23,10 @@ const PARAMETERS: [(&str, bool); 8] = [
 ];
 
 pub async fn answer(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Status> {
-    if target.parts.method != Method::GET && target.parts.method != Method::HEAD {
-        return Ok(crate::reply::method_not_allowed());
-    }
     let (namespace, name) = (target.info.namespace.as_ref(), target.info.name.as_ref());
     let pairs = parameters(target.query, name)?;
     let pod = locate::pod(&gateway.machinery, namespace, name)?;
-    let container = locate::container(&pod, &target.query("container"))?;
+    let container = locate::container(&pod, target.query.get("container").unwrap_or_default())?;
     // A pod without a node has no log yet: return an empty one, as in Kubernetes.
     let Some(node) = locate::pod_node(&gateway.machinery, &pod)? else {
         return Ok(reply(200, TEXT, ReplyBody::Empty));
@@ -60,13 +57,13 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Stat
 }
 
 /// The parameters for the kubelet. Errors: 422 with Kubernetes' messages for PodLogOptions.
-fn parameters(query: &str, name: &str) -> Result<Vec<(String, String)>, Status> {
+fn parameters(query: &Query<'_>, name: &str) -> Result<Vec<(String, String)>, Status> {
     let mut pairs: Vec<(String, String)> = Vec::new();
     let mut causes = Vec::new();
-    for (key, value) in query_pairs(query) {
+    for (key, value) in query.pairs() {
         let Some((known, boolean)) = PARAMETERS.iter().find(|(known, _)| *known == key) else { continue };
         if *boolean {
-            if is_true(&value) {
+            if query.flag(known) {
                 pairs.push(((*known).to_owned(), "true".to_owned()));
             }
             continue;
@@ -84,7 +81,7 @@ fn parameters(query: &str, name: &str) -> Result<Vec<(String, String)>, Status> 
                 causes.push(invalid(known, &format!("Invalid value: {number}: {words}"), "FieldValueInvalid"));
             }
         }
-        pairs.push(((*known).to_owned(), value.into_owned()));
+        pairs.push(((*known).to_owned(), value.to_owned()));
     }
     let given = |wanted: &str| pairs.iter().any(|(key, _)| key == wanted);
     if given("sinceSeconds") && given("sinceTime") {
@@ -104,11 +101,15 @@ mod tests {
 
     #[test]
     fn options_are_checked_and_passed_on() {
-        let pairs = parameters("container=c&follow=true&previous=false&tailLines=5&pretty=1", "p").expect("good");
+        let pairs = parameters(&Query::parse("container=c&follow=true&previous=false&tailLines=5&pretty=1"), "p")
+            .expect("good");
         assert_eq!(kubelet::query(&pairs), "follow=true&tailLines=5");
-        let status = parameters("tailLines=-1", "p").expect_err("negative");
+        let status = parameters(&Query::parse("tailLines=-1"), "p").expect_err("negative");
         assert_eq!((status.code, status.details.expect("details").causes[0].field.as_str()), (422, "tailLines"));
-        assert_eq!(parameters("sinceSeconds=1&sinceTime=2024-01-01T00:00:00Z", "p").expect_err("both").code, 422);
-        assert_eq!(parameters("limitBytes=x", "p").expect_err("no number").code, 400);
+        assert_eq!(
+            parameters(&Query::parse("sinceSeconds=1&sinceTime=2024-01-01T00:00:00Z"), "p").expect_err("both").code,
+            422
+        );
+        assert_eq!(parameters(&Query::parse("limitBytes=x"), "p").expect_err("no number").code, 400);
     }
 }

@@ -33,27 +33,23 @@ use knarr_machinery::Status;
 
 pub use kubelet::Kubelets;
 
-use crate::body::Upload;
 use crate::gateway::Gateway;
 use crate::messages;
-use crate::path::{ResourcePath, query_pairs};
+use crate::query::Query;
 use crate::reply::{self, Reply};
+use crate::request_info::ResourcePath;
 use crate::upgrade;
+use crate::upload::Upload;
 
 /// A parsed request for a node.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
     pub info: &'a ResourcePath<'a>,
-    pub query: &'a str,
+    /// The whole path as the client sent it, for redirects and links.
+    pub path: &'a str,
+    pub query: &'a Query<'a>,
     pub parts: &'a Parts,
     pub user: &'a User,
-}
-
-impl Target<'_> {
-    /// The first value of a query parameter; empty when absent.
-    fn query(&self, name: &str) -> String {
-        query_pairs(self.query).find(|(key, _)| key == name).map(|(_, value)| value.into_owned()).unwrap_or_default()
-    }
 }
 
 /// Forwards the request to the node and returns its response.
@@ -66,7 +62,7 @@ pub(crate) async fn answer(gateway: &Gateway, target: Target<'_>, body: Upload, 
         "log" => logs::answer(gateway, target).await.map(|reply| messages::log(&target.parts.headers, client, reply)),
         "exec" | "attach" => exec::answer(gateway, target, client).await,
         "portforward" => tunnel::answer(gateway, target, client).await,
-        _ if target.info.resource == "nodes" => raw::node_proxy(gateway, target, body, client).await,
+        _ if target.info.resource == "nodes" => endpoint::node(gateway, target, body, client).await,
         _ => endpoint::answer(gateway, target, body, client).await,
     };
     let mut answer = answered.unwrap_or_else(|status| reply::status(&status));

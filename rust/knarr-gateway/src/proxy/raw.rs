@@ -13,46 +13,18 @@ use knarr_machinery::Status;
 use rustls::ClientConfig;
 
 use super::Target;
-use super::kubelet::{self, exchange};
-use super::locate::{self, Address};
-use crate::body::{BodyError, ReplyBody, Upload};
+use super::kubelet::exchange;
+use super::locate::Address;
+use crate::body::{BodyError, ReplyBody};
 use crate::gateway::Gateway;
 use crate::reply::{JSON, Reply, failure, reply};
 use crate::upgrade::{self, splice};
+use crate::upload::Upload;
 
 /// Headers that belong to one connection.
 const HOP_BY_HOP: [HeaderName; 4] = [CONNECTION, UPGRADE, TRANSFER_ENCODING, CONTENT_LENGTH];
 /// Headers between the client and us: its token, and the accepted encodings if we read the response too.
 const OURS: [HeaderName; 3] = [AUTHORIZATION, HOST, ACCEPT_ENCODING];
-
-/// `NAME`, `NAME:PORT` or `https:NAME:PORT`.
-fn node_and_port(name: &str) -> (&str, Option<u16>) {
-    let name = name.strip_prefix("https:").unwrap_or(name);
-    match name.rsplit_once(':') {
-        Some((node, port)) => (node, port.parse().ok()),
-        None => (name, None),
-    }
-}
-
-pub async fn node_proxy(
-    gateway: &Gateway,
-    target: Target<'_>,
-    body: Upload,
-    client: Option<OnUpgrade>,
-) -> Result<Reply, Status> {
-    let (node, port) = node_and_port(&target.info.name);
-    let mut address = locate::address(&gateway.machinery, node)?;
-    address.port = port.unwrap_or(address.port);
-    let separator = if target.query.is_empty() { "" } else { "?" };
-    let backend = Backend {
-        address: &address,
-        path: format!("/{}{separator}{}", target.info.rest, target.query),
-        host: address.to_string(),
-        tls: Some(gateway.kubelets.load_full().tls.clone()),
-        unreachable: kubelet::unreachable,
-    };
-    forward(target, &backend, body, client).await
-}
 
 /// The target of a forwarded request.
 pub struct Backend<'a> {
@@ -82,10 +54,7 @@ pub async fn forward(
     if let Some(protocol) = wanted {
         request = request.header(CONNECTION, "Upgrade").header(UPGRADE, protocol);
     }
-    let request = request.header(HOST, &backend.host).body(match body {
-        Upload::Network(body) => body.boxed(),
-        Upload::Memory(bytes) => http_body_util::Full::new(bytes).map_err(|never| match never {}).boxed(),
-    });
+    let request = request.header(HOST, &backend.host).body(body.forward());
     let request = request.map_err(|error| failure(400, format!("error proxying: {error}")))?;
     let response = exchange(backend.address, backend.tls.clone(), request).await.map_err(backend.unreachable)?;
     let (answered, body) = (response.headers().clone(), response.status());
@@ -129,16 +98,4 @@ pub async fn pass_upgrade(
         answer.headers_mut().append(&version, value.clone());
     }
     Ok(answer)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_may_be_named_with_its_port() {
-        assert_eq!(node_and_port("n"), ("n", None));
-        assert_eq!(node_and_port("n:10250"), ("n", Some(10250)));
-        assert_eq!(node_and_port("https:n:443"), ("n", Some(443)));
-    }
 }

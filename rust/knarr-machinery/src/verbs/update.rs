@@ -134,6 +134,7 @@ async fn create_instead(
         }
         _ => return Err(missing()),
     };
+    machinery.guard.get().map_or(Ok(()), |guard| guard.may_create(request))?;
     meta::remove(&mut value, "resourceVersion");
     create::store_new(machinery, request, value, options.dry_run, warnings).await
 }

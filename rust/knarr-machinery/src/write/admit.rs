@@ -191,7 +191,7 @@ impl Machinery {
     /// The guard's response to a validated write.
     pub(crate) fn guard(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
-        self.guard.get().map_or(Ok(()), |guard| guard.may_write(user, kind, new, old))?;
+        self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;
         if kind.group != "admissionregistration.k8s.io" {
             return Ok(());
         }

@@ -1,0 +1,32 @@
+//! Turns the authorizer's decisions into responses.
+
+use knarr_authz::{Attributes, Authorizer, Decision, Target, forbidden_message};
+use knarr_base::User;
+use knarr_machinery::{Request, Resource, Status};
+
+/// Errors: 403 with Kubernetes' message.
+pub fn require(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
+    let Decision::Denied(reason) = authorizer.authorize(user, attributes) else { return Ok(()) };
+    let mut why = forbidden_message(user, attributes);
+    if !reason.is_empty() {
+        why.push_str(": ");
+        why.push_str(&reason);
+    }
+    let (resource, name) = match attributes.target {
+        Target::Resource { group, resource, name, .. } => (Resource { group, plural: resource }, name),
+        Target::Path(_) => (Resource { group: "", plural: "" }, ""),
+    };
+    Err(Status::forbidden(resource, name, why))
+}
+
+/// What a request to the machinery is about. node_name: the node that its field selector requires.
+pub fn target<'a>(request: &'a Request, node_name: Option<&'a str>) -> Target<'a> {
+    Target::Resource {
+        group: &request.kind.compiled.group,
+        resource: &request.kind.compiled.plural,
+        subresource: &request.subresource,
+        namespace: &request.namespace,
+        name: &request.name,
+        node_name,
+    }
+}

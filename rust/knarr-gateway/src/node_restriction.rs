@@ -1,0 +1,95 @@
+//! The rules of NodeRestriction that need the authorizer or X.509. The others are a plugin in knarr-kinds.
+//!
+//! Source: kubernetes `plugin/pkg/admission/noderestriction`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use knarr_authz::{Attributes, Authorizer, Decision, Target, node_of};
+use knarr_base::User;
+use knarr_machinery::Machinery;
+use knarr_value::Value;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{FromDer, X509CertificationRequest};
+
+const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
+
+/// A node may request node certificates only for its own name. Errors: the reason for a 403.
+pub fn check_signing_request(user: &User, request: &Value) -> Result<(), String> {
+    if node_of(user).is_none() || !NODE_SIGNERS.contains(&request.str_at(&["spec", "signerName"])) {
+        return Ok(());
+    }
+    if common_name(request.str_at(&["spec", "request"])).is_some_and(|name| name == user.name) {
+        return Ok(());
+    }
+    Err(format!("can only create a node CSR with CN={}", user.name))
+}
+
+/// None unless there is exactly one request with exactly one name, because signers differ in which of several they use.
+fn common_name(encoded: &str) -> Option<String> {
+    let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
+    let block = Pem::iter_from_buffer(text.as_bytes()).next()?.ok()?;
+    let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
+    let mut names = request.certification_request_info.subject.iter_common_name();
+    let name = names.next()?.as_str().ok()?.to_owned();
+    (names.next().is_none() && text.matches("-----BEGIN").count() == 1).then_some(name)
+}
+
+/// A node may request a pod's token only for an audience that the pod uses, or that RBAC grants. `request` is a
+/// TokenRequest for the ServiceAccount. Errors: the reason for a 403.
+pub fn check_audience(
+    machinery: &Machinery,
+    authorizer: &Authorizer,
+    user: &User,
+    (namespace, account): (&str, &str),
+    request: &Value,
+) -> Result<(), String> {
+    if node_of(user).is_none() {
+        return Ok(());
+    }
+    let audience = match items(request, &["spec", "audiences"]) {
+        [] => "",
+        [only] => only.as_str().ok_or("an audience must be a string")?,
+        _ => return Err("node may only request 0 or 1 audiences".to_owned()),
+    };
+    let pod = machinery.read("", "pods", namespace, request.str_at(&["spec", "boundObjectRef", "name"]));
+    if pod.is_some_and(|pod| uses_audience(machinery, &pod, audience)) {
+        return Ok(());
+    }
+    let target =
+        Target::Resource { group: "", resource: audience, subresource: "", namespace, name: account, node_name: None };
+    match authorizer.authorize(user, &Attributes { verb: "request-serviceaccounts-token-audience", target }) {
+        Decision::Allowed => Ok(()),
+        Decision::Denied(_) => Err(format!(
+            "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens for this audience",
+            user.name
+        )),
+    }
+}
+
+fn uses_audience(machinery: &Machinery, pod: &Value, audience: &str) -> bool {
+    let matches = |token: &Value| token.str_at(&["audience"]) == audience;
+    items(pod, &["spec", "volumes"]).iter().any(|volume| {
+        let sources = items(volume, &["projected", "sources"]).iter();
+        sources.filter_map(|source| source.get("serviceAccountToken")).any(matches)
+            || csi_driver(machinery, pod, volume)
+                .is_some_and(|driver| items(&driver, &["spec", "tokenRequests"]).iter().any(matches))
+    })
+}
+
+/// The CSIDriver of a volume, which is inline or behind a claim.
+fn csi_driver(machinery: &Machinery, pod: &Value, volume: &Value) -> Option<Value> {
+    let driver = |source: &Value| machinery.read("storage.k8s.io", "csidrivers", "", source.str_at(&["driver"]));
+    if let Some(inline) = volume.get("csi") {
+        return driver(inline);
+    }
+    let claim = match volume.get("ephemeral") {
+        Some(_) => format!("{}-{}", pod.str_at(&["metadata", "name"]), volume.str_at(&["name"])),
+        None => volume.get("persistentVolumeClaim")?.str_at(&["claimName"]).to_owned(),
+    };
+    let claim = machinery.read("", "persistentvolumeclaims", pod.str_at(&["metadata", "namespace"]), &claim)?;
+    driver(machinery.read("", "persistentvolumes", "", claim.str_at(&["spec", "volumeName"]))?.path(&["spec", "csi"])?)
+}
+
+fn items<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
+    value.path(path).and_then(Value::as_list).unwrap_or_default()
+}
