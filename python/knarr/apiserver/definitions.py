@@ -68,8 +68,8 @@ class Definitions:
             self._thread.join()
 
     def look(self) -> None:
-        """Serve what has been defined by now and, as the leader, do what is pending. Raises StatusError for a refused
-        write."""
+        """Serve what has been defined by now and, as the leader, do what is pending. A definition that fails is logged,
+        and tried again by the next call."""
         self._seen = self._server.gateway.defined(self._seen, 0)
         term = self._server.gateway.leads(0, 0)
         found = dict(self._server.machinery.revisions(GROUP, "v1", PLURAL))
@@ -79,7 +79,10 @@ class Definitions:
         fresh = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
         again = [name for name, known in self._known.items() if known.open and term and name not in fresh]
         for name in [*fresh, *again]:
-            self._update(name, term)
+            try:
+                self._update(name, term)
+            except Exception as error:  # noqa: BLE001 - the other kinds must be served
+                log.warning("definition %s: %s", name, error)
         self._server.gateway.serve_defined(self._seen)
 
     def _run(self) -> None:
@@ -88,7 +91,7 @@ class Definitions:
                 self._server.gateway.defined(self._seen, _PERIOD)
                 if not self._ended.is_set():
                     self.look()
-            except Exception as error:  # noqa: BLE001 - kinds must be served whatever is wrong with one definition
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("definitions: %s", error)
                 self._ended.wait(_PERIOD)
 
@@ -177,13 +180,14 @@ class Definitions:
             version = stored if stored in known.served else min(known.served)
             where = known.summary.group, version, known.plural
             left = local.list(*where)
+            if left:
+                # This write fails if the definition has changed, so a newer one with its name keeps its objects.
+                running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
+                conditions = custom.with_condition(status["conditions"] or (), "Terminating", True, running, now)
+                definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
             for namespace in {each["metadata"].get("namespace", "") for each in left}:
                 local.request("deletecollection", *where, namespace)
             if left and local.request("list", *where, query={"limit": "1"})["items"]:
-                running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
-                conditions = custom.with_condition(status["conditions"] or (), "Terminating", True, running, now)
-                if conditions != status["conditions"]:
-                    self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
                 return
             why = "InstanceDeletionCompleted", "removed all instances"
         conditions = custom.with_condition(status["conditions"] or (), "Terminating", False, why, now)

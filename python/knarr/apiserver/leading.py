@@ -77,6 +77,6 @@ class Leading:
         while not self._ended.is_set():
             try:
                 self.look(_PERIOD)
-            except Exception as error:  # noqa: BLE001 - nobody else would do it, so it is tried again
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("leading: %s", error)
                 self._ended.wait(_PERIOD)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.errors import StatusError
+from knarr.kits.paths import write_atomic
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
@@ -59,9 +60,9 @@ def save(server: ApiServer, request: Request) -> Response:
         try:
             server.store.save(part)
             part.rename(final)
-        except OSError as error:
+        except BaseException as error:  # noqa: BLE001 - the client waits for one of the two files
             part.unlink(missing_ok=True)
-            final.with_suffix(".failed").write_text(str(error))
+            write_atomic(final.with_suffix(".failed"), str(error).encode())
 
     threading.Thread(target=write, name="snapshot", daemon=True).start()
     return answer(request, {"file": str(final)}, 202)
