@@ -72,6 +72,10 @@ class Target:
             context.load_cert_chain(self.cert, self.key)
         return http.client.HTTPSConnection(self.host, self.port, context=context, timeout=timeout)
 
+    def close(self) -> None:
+        for connection in self._connections.values():
+            connection.close()
+
     def http(
         self,
         method: str,

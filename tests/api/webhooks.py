@@ -59,13 +59,14 @@ class Webhook:
 
 
 @contextmanager
-def serving(folder: Path) -> Iterator[Webhook]:
+def serving(folder: Path, self_signed: tuple[bytes, bytes] | None = None) -> Iterator[Webhook]:
+    """self_signed: a certificate and its key, which replace the CA and the certificate that it signs."""
     authority, ca_key = ensure_authority(folder)
     key = make_key()
     leaf = sign(Leaf("webhook", "webhook", names=("127.0.0.1",)), key.public_key(), authority, ca_key)
     chain = folder / "webhook.pem"
     chain.touch(mode=0o600)
-    chain.write_bytes(leaf.public_bytes(PEM) + pem_of_key(key))
+    chain.write_bytes(b"".join(self_signed) if self_signed else leaf.public_bytes(PEM) + pem_of_key(key))
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -92,9 +93,9 @@ def serving(folder: Path) -> Iterator[Webhook]:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(chain)
     server.socket = context.wrap_socket(server.socket, server_side=True)
-    ca = base64.b64encode(authority.public_bytes(PEM)).decode()
+    ca = base64.b64encode(self_signed[0] if self_signed else authority.public_bytes(PEM)).decode()
     made = Webhook(f"https://127.0.0.1:{server.server_port}", ca)
-    thread = threading.Thread(target=server.serve_forever)
+    thread = threading.Thread(target=server.serve_forever, args=(0.05,))
     thread.start()
     try:
         yield made

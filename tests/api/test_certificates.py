@@ -1,0 +1,132 @@
+"""Goal: the certificates that OpenSSL creates by default work as they do with Kubernetes, and invalid ones do not.
+Method: real handshakes with self-signed servers and with client certificates of X.509 version 1."""
+
+from __future__ import annotations
+
+import http.client
+import ssl
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.x509.oid import ExtendedKeyUsageOID
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import Connection
+from knarr.cluster.pki import ensure_authority
+from knarr.kits.certificates import PEM, general_names, make_key, pem_of_key
+from knarr.testing.cluster import Cluster
+
+sys.path.insert(0, str(Path(__file__).parent))
+
+from targets import Target
+from teams import named, send
+from webhooks import allow, serving
+
+SUBJECT = x509.Name.from_rfc4514_string("CN=ada,O=system:masters")
+VERSION_3 = bytes.fromhex("a003020102")
+ECDSA_WITH_SHA256 = bytes.fromhex("300a06082a8648ce3d040302")
+SEQUENCE, BIT_STRING = 0x30, 0x03
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    directory = tmp_path_factory.mktemp("certificates")
+    with Cluster(directory, controllers=()) as cluster, closing(Target(cluster.kubeconfig, directory)) as target:
+        yield target
+
+
+def unsigned(key: ec.EllipticCurvePrivateKey, issuer: x509.Name, days: int) -> x509.CertificateBuilder:
+    end = datetime.now(UTC) + timedelta(days=days)
+    return x509.CertificateBuilder(issuer, SUBJECT, key.public_key(), 1, end - timedelta(days=10), end)
+
+
+def der(tag: int, content: bytes) -> bytes:
+    length = len(content).to_bytes(2, "big").lstrip(b"\0")
+    return bytes([tag] if len(content) < 128 else [tag, 128 + len(length)]) + length + content
+
+
+def version_1(server: Target, days: int = 1, forged: bool = False) -> tuple[bytes, bytes]:
+    """A certificate and its key. The library writes only version 3, so this removes the version and signs again."""
+    authority, authority_key = ensure_authority(server.folder / "pki")
+    key, signer = make_key(), make_key() if forged else authority_key
+    fields = unsigned(key, authority.subject, days).sign(signer, SHA256()).tbs_certificate_bytes.partition(VERSION_3)[2]
+    signature = der(BIT_STRING, b"\0" + signer.sign(der(SEQUENCE, fields), ec.ECDSA(SHA256())))
+    certificate = x509.load_der_x509_certificate(der(SEQUENCE, der(SEQUENCE, fields) + ECDSA_WITH_SHA256 + signature))
+    assert certificate.version == x509.Version.v1
+    return certificate.public_bytes(PEM), pem_of_key(key)
+
+
+def self_signed(address: str = "127.0.0.1", days: int = 1, client_only: bool = False) -> tuple[bytes, bytes]:
+    key = make_key()
+    builder = unsigned(key, SUBJECT, days).add_extension(x509.BasicConstraints(True, None), critical=True)
+    builder = builder.add_extension(x509.SubjectAlternativeName(general_names((address,))), critical=False)
+    if client_only:
+        builder = builder.add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CLIENT_AUTH]), critical=False)
+    return builder.sign(key, SHA256()).public_bytes(PEM), pem_of_key(key)
+
+
+@pytest.mark.parametrize("protocol", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+@pytest.mark.parametrize(
+    ("days", "forged", "code"), [(1, False, 200), (-1, False, 401), (20, False, 401), (1, True, 401)]
+)
+def test_the_server_verifies_version_1(
+    server: Target, tmp_path: Path, protocol: ssl.TLSVersion, days: int, forged: bool, code: int
+) -> None:
+    (tmp_path / "client.pem").write_bytes(b"".join(version_1(server, days, forged)))
+    context = ssl.create_default_context(cafile=server.ca)
+    context.maximum_version = protocol
+    context.load_cert_chain(tmp_path / "client.pem")
+    with closing(http.client.HTTPSConnection(server.host, server.port, context=context, timeout=30)) as connection:
+        connection.request("GET", "/api/v1/nodes")
+        assert connection.getresponse().status == code
+
+
+async def test_the_client_presents_version_1_with_its_own_key_only(server: Target) -> None:
+    certificate, key = version_1(server)
+    connection = Connection((server.url,), server.ca.read_bytes(), certificate, key)
+    async with HttpClient(connection) as client:
+        assert "NodeList" in str(await client.request("GET", "/api/v1/nodes"))
+    with pytest.raises(ValueError, match="KeyMismatch"):
+        HttpClient(replace(connection, key=pem_of_key(make_key())))
+
+
+async def test_the_client_trusts_a_self_signed_server(tmp_path: Path) -> None:
+    pair = self_signed()
+    with serving(tmp_path, pair) as webhook:
+        webhook.on("/", allow)
+        async with HttpClient(Connection((webhook.url,), pair[0])) as client:
+            await client.request("POST", "/", body=b'{"apiVersion": "v1", "kind": "Review", "request": {"uid": "u"}}')
+        assert webhook.paths() == ["/"]
+
+
+@pytest.mark.parametrize(
+    ("pair", "error"),
+    [
+        (self_signed(), ""),
+        (self_signed(days=-1), "has expired"),
+        (self_signed(address="127.0.0.2"), "not valid for this name"),
+        (self_signed(client_only=True), "InvalidPurpose"),
+    ],
+)
+def test_a_webhook_may_be_its_own_ca(server: Target, tmp_path: Path, pair: tuple[bytes, bytes], error: str) -> None:
+    path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations"
+    with serving(tmp_path, pair) as webhook:
+        configured = {
+            "name": "own.webhooks.example",
+            "clientConfig": webhook.on("/own", allow),
+            "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"]}],
+            "admissionReviewVersions": ["v1"],
+            "sideEffects": "None",
+        }
+        server.post(path, named("own", webhooks=[configured]))
+        response = send(server, "", "POST /api/v1/namespaces/default/secrets", named("s"))
+        server.http("DELETE", f"{path}/own")
+    assert (response.code, webhook.paths()) == ((500, []) if error else (201, ["/own"]))
+    assert error in response.message
