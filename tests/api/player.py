@@ -9,6 +9,7 @@ the body in YAML or JSON. Names that are not headers steer the exchange:
     only: .path, .path     the parts of the answer that are compared; all of it otherwise
     raw: yes               the answer as text
     until: 200 | .path     ask again until the answer has this code or a value at this path, for 20 seconds
+    until: .path = text    the same, until the value is this text
 
 The answer is the code, the shown headers, and the body line by line: `.path = value` for JSON, one block for each line
 of a stream. ${ns} is the namespace of the file, and ${years_ago} is a time whose age is 6y358d on any day.
@@ -67,11 +68,12 @@ def reached(answer: Answer, wanted: str) -> bool:
     """Whether an answer has the code or the value that `until` names."""
     if wanted.isdigit():
         return answer.code == int(wanted)
+    path, _, text = wanted.partition(" = ")
     try:
-        find(answer.json(), wanted)
+        value = find(answer.json(), path)
     except (KeyError, IndexError, TypeError):
         return False
-    return True
+    return not text or value == text
 
 
 class Player:
