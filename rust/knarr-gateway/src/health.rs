@@ -84,7 +84,8 @@ mod tests {
         health.set("kinds", true);
         assert_eq!(code(&health, "/healthz/", ""), 200);
         assert_eq!(code(&health, "/metrics", ""), 0);
-        let without_store = |path: &str| health.answer(path, "", false).map_or(0, |reply| reply.status().as_u16());
+        let without_store =
+            |path: &str| health.answer(path, &Query::default(), false).map_or(0, |reply| reply.status().as_u16());
         assert_eq!(["/readyz", "/readyz/etcd", "/healthz", "/livez"].map(without_store), [500, 500, 500, 200]);
     }
 }
