@@ -362,8 +362,9 @@ impl Gateway {
         if matches!(request.verb, Verb::List | Verb::Watch) {
             return Box::pin(self.unread.hold_list(&call.user.name, || self.handle(call, request.clone()))).await;
         }
+        let mutating = request.verb.mutates();
         let reply = self.handle(call, request).await;
-        self.unread.hold(&call.user.name, reply).await
+        self.unread.hold(&call.user.name, mutating, reply).await
     }
 
     async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {

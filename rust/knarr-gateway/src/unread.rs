@@ -37,10 +37,14 @@ impl Unread {
     }
 
     /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
-    pub async fn hold(&self, user: &str, reply: Reply) -> Reply {
+    /// After a write it gets a 504, because clients repeat a request after a 429.
+    pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(pieces) = self.pieces(&reply) else { return reply };
         match tokio::time::timeout(self.wait, self.budget.reserve(user, pieces)).await {
             Ok(room) => self.counted(reply, room),
+            Err(_) if mutating => {
+                reply::status(&Status::timeout("the request was processed, but too many responses are unread"))
+            }
             Err(_) => too_many(),
         }
     }

@@ -358,4 +358,7 @@ async fn unread_lists_of_one_user_leave_room_for_others() {
     }
     assert_eq!(unread.iter().map(|response| response.status().as_u16()).collect::<Vec<_>>(), [200, 429, 429, 429]);
     assert_eq!(other.ask("GET", path, &[], "").await.0, 200);
+    let second = body.replacen(r#""a""#, r#""b""#, 1);
+    assert_eq!(admin.ask("POST", path, &[JSON], &second).await.0, 504, "a client would repeat the write after a 429");
+    assert_eq!(other.ask("GET", &format!("{path}/b"), &[], "").await.0, 200);
 }
