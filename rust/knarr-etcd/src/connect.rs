@@ -1,15 +1,14 @@
 //! The addresses and certificates of an etcd, and why it cannot be used.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_base::{Clock, limits};
-use knarr_tls::ServerVerifier;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Identity};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::tls::Connector;
 
 /// etcd refuses connections that ask for a sign of life more often than every 5 s.
 const KEEP_ALIVE: Duration = Duration::from_secs(6);
@@ -85,14 +84,14 @@ impl Options {
 
     /// One connection for each member, which is opened when it is used.
     pub(crate) fn channels(&self) -> Result<Vec<(String, Channel)>, ConnectError> {
-        let tls = self.tls.as_ref().map(TlsFiles::load).transpose()?;
-        let scheme = if tls.is_some() { "https" } else { "http" };
+        let tls = self.tls.as_ref().map(Connector::load).transpose()?;
         let open = |address: &String| {
             let wrong = |error: tonic::transport::Error| ConnectError::Unanswered {
                 address: address.clone(),
                 why: innermost(&error).to_string(),
             };
-            let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))
+            // With `https`, tonic would add its own TLS to the connector's.
+            let endpoint = Endpoint::from_shared(format!("http://{address}"))
                 .map_err(wrong)?
                 .connect_timeout(CONNECT)
                 .tcp_nodelay(true)
@@ -100,29 +99,11 @@ impl Options {
                 .keep_alive_timeout(CONNECT)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES);
-            if let Some((config, verifier)) = &tls {
-                endpoint = endpoint.tls_config_with_verifier(config.clone(), verifier.clone()).map_err(wrong)?;
-            }
-            Ok((address.clone(), endpoint.connect_lazy()))
+            let Some(tls) = &tls else { return Ok((address.clone(), endpoint.connect_lazy())) };
+            let origin = Endpoint::from_shared(format!("https://{address}")).map_err(wrong)?.uri().clone();
+            Ok((address.clone(), endpoint.origin(origin).connect_with_connector_lazy(tls.clone())))
         };
         self.members.iter().map(open).collect()
-    }
-}
-
-impl TlsFiles {
-    fn load(&self) -> Result<(ClientTlsConfig, Arc<ServerVerifier>), ConnectError> {
-        let read = |path: &Path| {
-            std::fs::read(path).map_err(|error| ConnectError::File { path: path.to_owned(), why: error.to_string() })
-        };
-        let malformed = |why: String| ConnectError::File { path: self.ca.clone(), why };
-        let trusted: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(&self.ca)?).collect();
-        let trusted = trusted.map_err(|error| malformed(error.to_string()))?;
-        let verifier = ServerVerifier::trusting(trusted).map_err(|error| malformed(error.to_string()))?;
-        let mut config = ClientTlsConfig::new();
-        if let Some((certificate, key)) = &self.client {
-            config = config.identity(Identity::from_pem(read(certificate)?, read(key)?));
-        }
-        Ok((config, Arc::new(verifier)))
     }
 }
 

@@ -31,6 +31,7 @@ mod shared;
 mod sole;
 mod store;
 mod turns;
+mod tls;
 mod txn;
 mod upkeep;
 

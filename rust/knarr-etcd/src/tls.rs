@@ -1,0 +1,83 @@
+//! Opens TLS connections to etcd. tonic's own connector cannot present a certificate of X.509 version 1.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use knarr_base::BoxFuture;
+use knarr_tls::{ServerVerifier, certified_key};
+use rustls::ClientConfig;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::SingleCertAndKey;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::codegen::Service;
+use tonic::transport::Uri;
+
+use crate::connect::{ConnectError, TlsFiles};
+
+#[derive(Clone)]
+pub struct Connector(TlsConnector);
+
+impl Connector {
+    /// Errors: a file is unreadable or malformed, or the key does not match the certificate.
+    pub fn load(files: &TlsFiles) -> Result<Self, ConnectError> {
+        let verifier = ServerVerifier::trusting(certificates(&files.ca)?).map_err(unusable(&files.ca))?;
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match &files.client {
+            None => builder.with_no_client_auth(),
+            Some((certificate, key)) => {
+                let chain = certificates(certificate)?;
+                let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(unusable(key))?;
+                let certified = certified_key(chain, private).map_err(unusable(certificate))?;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+            }
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Self(Arc::new(config).into()))
+    }
+}
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<TlsStream<TcpStream>>;
+    type Error = io::Error;
+    type Future = BoxFuture<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, member: Uri) -> Self::Future {
+        let tls = self.0.clone();
+        Box::pin(async move {
+            let host = member.host().unwrap_or_default().trim_matches(['[', ']']);
+            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+            // It tries IPv4 too if a name's IPv6 address is slow to respond.
+            let mut tcp = HttpConnector::new();
+            tcp.set_nodelay(true);
+            let stream = tcp.call(member).await.map_err(io::Error::other)?.into_inner();
+            Ok(TokioIo::new(tls.connect(name, stream).await?))
+        })
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
+    CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>().map_err(unusable(path))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, ConnectError> {
+    std::fs::read(path).map_err(unusable(path))
+}
+
+fn unusable<E: ToString>(path: &Path) -> impl Fn(E) -> ConnectError {
+    move |error| ConnectError::File { path: path.to_owned(), why: error.to_string() }
+}
