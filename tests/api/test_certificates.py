@@ -1,5 +1,5 @@
 """Goal: the certificates that OpenSSL creates by default work as they do with Kubernetes, and invalid ones do not.
-Method: real handshakes with self-signed servers and with client certificates of X.509 version 1."""
+Method: real handshakes with certificates that are self-signed, are marked as a CA, or have X.509 version 1."""
 
 from __future__ import annotations
 
@@ -7,16 +7,20 @@ import http.client
 import ssl
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from clusters import eventually
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID
+from etcds import Etcd
+from knarr import _core
+from knarr.client.errors import ConnectionFailed
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.pki import ensure_authority
@@ -32,6 +36,7 @@ from webhooks import allow, serving
 SUBJECT = x509.Name.from_rfc4514_string("CN=ada,O=system:masters")
 VERSION_3 = bytes.fromhex("a003020102")
 ECDSA_WITH_SHA256 = bytes.fromhex("300a06082a8648ce3d040302")
+REVIEW = b'{"apiVersion": "v1", "kind": "Review", "request": {"uid": "u"}}'
 SEQUENCE, BIT_STRING = 0x30, 0x03
 
 
@@ -72,6 +77,65 @@ def self_signed(address: str = "127.0.0.1", days: int = 1, client_only: bool = F
     return builder.sign(key, SHA256()).public_bytes(PEM), pem_of_key(key)
 
 
+def marked_as_ca(server: Target, fault: str) -> tuple[bytes, bytes]:
+    """What `openssl req -x509 -CA` creates, for servers and clients."""
+    authority, authority_key = ensure_authority(server.folder / "pki")
+    key = make_key()
+    builder = unsigned(key, authority.subject, -1 if fault == "expired" else 1)
+    builder = builder.add_extension(x509.BasicConstraints(True, None), critical=True)
+    builder = builder.add_extension(x509.SubjectAlternativeName(general_names(("127.0.0.1",))), critical=False)
+    if fault == "purpose":
+        builder = builder.add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.CODE_SIGNING]), critical=False)
+    if fault == "extension":
+        builder = builder.add_extension(x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3"), b""), critical=True)
+    return builder.sign(key if fault == "forged" else authority_key, SHA256()).public_bytes(PEM), pem_of_key(key)
+
+
+def status_with(server: Target, tmp_path: Path, pair: tuple[bytes, bytes], protocol: ssl.TLSVersion) -> int:
+    (tmp_path / "client.pem").write_bytes(b"".join(pair))
+    context = ssl.create_default_context(cafile=server.ca)
+    context.maximum_version = protocol
+    context.load_cert_chain(tmp_path / "client.pem")
+    with closing(http.client.HTTPSConnection(server.host, server.port, context=context, timeout=30)) as connection:
+        connection.request("GET", "/api/v1/nodes")
+        return connection.getresponse().status
+
+
+@pytest.mark.parametrize("fault", ["", "expired", "purpose", "forged"])
+def test_the_server_verifies_a_client_that_is_marked_as_a_ca(server: Target, tmp_path: Path, fault: str) -> None:
+    assert status_with(server, tmp_path, marked_as_ca(server, fault), ssl.TLSVersion.TLSv1_3) == (401 if fault else 200)
+
+
+@pytest.mark.parametrize(
+    ("fault", "error"),
+    [("", ""), ("expired", "Expired"), ("purpose", "Purpose"), ("forged", "CaUsed"), ("extension", "Critical")],
+)
+async def test_the_client_verifies_a_server_that_is_marked_as_a_ca(
+    server: Target, tmp_path: Path, fault: str, error: str
+) -> None:
+    with serving(tmp_path, marked_as_ca(server, fault)) as webhook:
+        webhook.on("/", allow)
+        async with HttpClient(Connection((webhook.url,), server.ca.read_bytes())) as client:
+            with pytest.raises(ConnectionFailed, match=f"(?i){error}") if error else nullcontext():
+                await client.request("POST", "/", body=REVIEW)
+        assert webhook.paths() == ([] if error else ["/"])
+
+
+def test_the_store_presents_version_1_to_etcd(server: Target, tmp_path: Path) -> None:
+    etcd, ca, client = Etcd(tmp_path, [("127.0.0.1", ())]), tmp_path / "ca.crt", tmp_path / "client.pem"
+    ca.write_bytes(ca.read_bytes() + server.ca.read_bytes())
+    client.write_bytes(b"".join(version_1(server)))
+    settings = {"members": etcd.members, "prefix": "/p/", "cluster": "", "known": False, "name": "m", "address": ""}
+    etcd.start(0)
+    try:
+        eventually(lambda: etcd.ctl("endpoint", "health").code == 0)
+        _core.Store.check(settings | {"tls": (str(ca), (str(client), str(client)))})
+        with pytest.raises(OSError, match="etcd"):
+            _core.Store.check(settings | {"tls": (str(ca), None)})
+    finally:
+        etcd.kill(0)
+
+
 @pytest.mark.parametrize("protocol", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
     ("days", "forged", "code"), [(1, False, 200), (-1, False, 401), (20, False, 401), (1, True, 401)]
@@ -79,13 +143,7 @@ def self_signed(address: str = "127.0.0.1", days: int = 1, client_only: bool = F
 def test_the_server_verifies_version_1(
     server: Target, tmp_path: Path, protocol: ssl.TLSVersion, days: int, forged: bool, code: int
 ) -> None:
-    (tmp_path / "client.pem").write_bytes(b"".join(version_1(server, days, forged)))
-    context = ssl.create_default_context(cafile=server.ca)
-    context.maximum_version = protocol
-    context.load_cert_chain(tmp_path / "client.pem")
-    with closing(http.client.HTTPSConnection(server.host, server.port, context=context, timeout=30)) as connection:
-        connection.request("GET", "/api/v1/nodes")
-        assert connection.getresponse().status == code
+    assert status_with(server, tmp_path, version_1(server, days, forged), protocol) == code
 
 
 async def test_the_client_presents_version_1_with_its_own_key_only(server: Target) -> None:
@@ -102,7 +160,7 @@ async def test_the_client_trusts_a_self_signed_server(tmp_path: Path) -> None:
     with serving(tmp_path, pair) as webhook:
         webhook.on("/", allow)
         async with HttpClient(Connection((webhook.url,), pair[0])) as client:
-            await client.request("POST", "/", body=b'{"apiVersion": "v1", "kind": "Review", "request": {"uid": "u"}}')
+            await client.request("POST", "/", body=REVIEW)
         assert webhook.paths() == ["/"]
 
 

@@ -9,9 +9,8 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, RootCertStore, SignatureScheme};
-use x509_parser::certificate::X509Certificate;
 
-use crate::{check_dates, handshake, has_signed, parse, version_1};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, marked_as_ca, parse, version_1};
 
 /// A chain with its private key, for any version of X.509. Errors: either is malformed, or they do not match.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
@@ -45,22 +44,16 @@ impl ClientVerifier {
         Ok(Self { standard: standard.map_err(|error| Error::General(error.to_string()))?, authorities, algorithms })
     }
 
-    /// True if the chain leads to a CA, is meant for clients, and is currently valid. A certificate of version 1 must
-    /// be signed by the CA itself.
+    /// True if the chain leads to a CA, is meant for clients, and is currently valid. A certificate of version 1, or
+    /// one that is marked as a CA, must be signed by the CA itself.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };
         let now = UnixTime::now();
         self.standard.verify_client_cert(leaf, intermediates, now).is_ok()
-            || version_1(leaf).is_some_and(|leaf| check_dates(&leaf, now).is_ok() && self.has_issued(&leaf))
-    }
-
-    fn has_issued(&self, leaf: &X509Certificate<'_>) -> bool {
-        self.authorities.iter().filter_map(|authority| parse(authority).ok()).any(|authority| {
-            authority.subject().as_raw() == leaf.issuer().as_raw()
-                // Name constraints are not evaluated here, so a CA that has some does not count.
-                && matches!(authority.name_constraints(), Ok(None))
-                && has_signed(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, self.algorithms.all)
-        })
+            || version_1(leaf).or_else(|| marked_as_ca(leaf)).is_some_and(|leaf| {
+                check_dates_and_purpose(&leaf, now, |usage| usage.client_auth).is_ok()
+                    && is_issued_by(&leaf, &self.authorities, self.algorithms.all)
+            })
     }
 }
 

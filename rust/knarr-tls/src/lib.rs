@@ -1,8 +1,8 @@
 //! Certificate checks for the gateway and the client.
 //!
 //! rustls follows the rules of the public web. Kubernetes' programs use Go's library, which also accepts a self-signed
-//! certificate that is its own CA, and client certificates of X.509 version 1. OpenSSL creates both by default, so
-//! clusters have them. This crate adds these two cases and leaves all others to rustls.
+//! certificate that is its own CA, a peer's certificate that is marked as a CA, and client certificates of X.509
+//! version 1. OpenSSL creates all three by default. This crate adds them and leaves the rest to rustls.
 //!
 //! Knows: certificates and keys. Does not know: connections, users. Start reading at [`ServerVerifier`].
 
@@ -13,9 +13,11 @@ mod server;
 pub use client::{ClientVerifier, certified_key};
 pub use server::ServerVerifier;
 
-use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::x509::X509Version;
 
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
@@ -32,6 +34,27 @@ fn version_1(der: &[u8]) -> Option<X509Certificate<'_>> {
         .filter(|certificate| certificate.version() == X509Version::V1 && certificate.extensions().is_empty())
 }
 
+/// The certificate, if it is marked as a CA, as by `openssl req -x509 -CA`. rustls still has to parse it, because that
+/// rejects unknown critical extensions.
+fn marked_as_ca<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    ParsedCertificate::try_from(der).ok()?;
+    parse(der).ok().filter(|certificate| certificate.is_ca())
+}
+
+/// Whether one of the authorities has signed the certificate directly.
+fn is_issued_by(
+    leaf: &X509Certificate<'_>,
+    authorities: &[CertificateDer<'_>],
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+) -> bool {
+    authorities.iter().filter_map(|authority| parse(authority).ok()).any(|authority| {
+        authority.subject().as_raw() == leaf.issuer().as_raw()
+            // Name constraints are not evaluated here, so a CA that has some does not count.
+            && matches!(authority.name_constraints(), Ok(None))
+            && has_signed(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
+    })
+}
+
 /// Whether the key of `signer` has signed the message with one of the algorithms.
 fn has_signed(
     signer: &X509Certificate<'_>,
@@ -44,7 +67,11 @@ fn has_signed(
     algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
 }
 
-fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+fn check_dates_and_purpose(
+    certificate: &X509Certificate<'_>,
+    now: UnixTime,
+    has_purpose: fn(&ExtendedKeyUsage<'_>) -> bool,
+) -> Result<(), Error> {
     let (validity, now) = (certificate.validity(), now.as_secs().cast_signed());
     if now < validity.not_before.timestamp() {
         return Err(CertificateError::NotValidYet.into());
@@ -52,5 +79,8 @@ fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), E
     if now > validity.not_after.timestamp() {
         return Err(CertificateError::Expired.into());
     }
-    Ok(())
+    match certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)? {
+        Some(usage) if !has_purpose(usage.value) && !usage.value.any => Err(CertificateError::InvalidPurpose.into()),
+        _ => Ok(()),
+    }
 }

@@ -5,9 +5,9 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::{check_dates, handshake, parse};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, marked_as_ca, parse};
 
 /// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
 #[derive(Debug)]
@@ -45,16 +45,6 @@ impl ServerVerifier {
     }
 }
 
-/// A certificate that is trusted itself needs no chain, but its dates and purposes still apply.
-fn check_trusted_leaf(leaf: &CertificateDer<'_>, now: UnixTime) -> Result<(), Error> {
-    let leaf = parse(leaf)?;
-    check_dates(&leaf, now)?;
-    match leaf.extended_key_usage().map_err(|_| CertificateError::BadEncoding)? {
-        Some(usage) if !usage.value.server_auth && !usage.value.any => Err(CertificateError::InvalidPurpose.into()),
-        _ => Ok(()),
-    }
-}
-
 impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
@@ -66,8 +56,10 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         let parsed = ParsedCertificate::try_from(leaf)?;
-        if self.trusted.iter().any(|trusted| trusted[..] == leaf[..]) {
-            check_trusted_leaf(leaf, now)?;
+        if self.trusted.iter().any(|trusted| trusted[..] == leaf[..])
+            || marked_as_ca(leaf).is_some_and(|leaf| is_issued_by(&leaf, &self.trusted, self.algorithms.all))
+        {
+            check_dates_and_purpose(&parse(leaf)?, now, |usage| usage.server_auth)?;
         } else {
             verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, self.algorithms.all)?;
         }
