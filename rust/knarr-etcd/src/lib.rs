@@ -30,8 +30,8 @@ mod progress;
 mod shared;
 mod sole;
 mod store;
-mod turns;
 mod tls;
+mod turns;
 mod txn;
 mod upkeep;
 
