@@ -133,7 +133,7 @@ def test_pods_get_the_upstream_resolver_instead_of_the_stub(cluster):
 
 def test_apparmor_confines_pods_unless_they_opt_out(cluster):
     assert in_pod(cluster, "client", "cat /proc/1/attr/current").endswith(" (enforce)\n")
-    assert in_pod(cluster, "stranger", "cat /proc/1/attr/current") == "unconfined\n"
+    assert in_pod(cluster, "stranger", "cat /proc/1/attr/current") in ("unconfined\n", "runc (unconfined)\n")
 
 
 def test_the_memory_limit_holds_for_the_container_and_for_the_pod(guest, cluster):
