@@ -38,7 +38,8 @@ class Process:
     @classmethod
     def of(cls, pid: int) -> Process | None:
         """The process that currently has this pid, or None."""
-        fields = stat_fields(pid)
+        # The main thread's file: qemu-user makes up a process's own /proc/PID/stat, with another start time.
+        fields = stat_fields(f"/proc/{pid}/task/{pid}/stat")
         return cls(pid, int(fields[19])) if fields and fields[0] not in "ZX" else None
 
     @classmethod
@@ -155,7 +156,7 @@ class Process:
 
     def cpu_seconds(self) -> float:
         """User and system CPU time used so far."""
-        fields = stat_fields(self.pid)
+        fields = stat_fields(f"/proc/{self.pid}/stat")
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK") if fields else 0.0
 
     def busy_seconds(self) -> float:
@@ -192,10 +193,10 @@ def running(*arguments: bytes) -> list[Process]:
     return sorted(found, key=lambda process: process.started)
 
 
-def stat_fields(pid: int) -> list[str]:
-    """The fields of /proc/PID/stat from the third (state) on; empty if there is no such process."""
+def stat_fields(path: str) -> list[str]:
+    """The fields of a stat file in /proc from the third (state) on; empty if there is no such process."""
     try:
-        with open(f"/proc/{pid}/stat", errors="replace") as file:
+        with open(path, errors="replace") as file:
             text = file.read()
     except OSError:
         return []
