@@ -9,14 +9,22 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from knarr import _core
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from clusters import ROOT, Cluster, cluster, logs
+from clusters import ROOT, Cluster, cluster, free_port, logs
 from targets import Target, given
 
 from tests.cluster.agent.dockerd import shared
 from tests.cluster.hosts import HostCluster, hosts
+
+
+@pytest.fixture(scope="session")
+def core_threads() -> None:
+    """Start the core's I/O threads. They stay in the network namespace of their first use, so a test that entered one
+    first would cut off the clients of all later tests."""
+    _core.Dns("cluster.local").listen("127.0.0.1", free_port("127.0.0.1"))
 
 
 @pytest.fixture(scope="session")

@@ -63,7 +63,7 @@ def test_detach_returns_through_a_pipe_and_says_its_progress_on_standard_error(t
             ["sh", "-c", f"{{ {KNARR} up --detach {flags} 3>&1 | cat; }}"], capture_output=True, text=True, timeout=90
         )
         assert pipe.returncode == 0 and pipe.stdout == ""
-        lines = pipe.stderr.splitlines()
+        lines = [line for line in pipe.stderr.splitlines() if not line.startswith("waiting for ")]
         assert lines[0] == f"API server is ready on https://{ADDRESS}:{made.port}"
         assert lines[-1] == "node node-1 is Ready"
         # what --detach promises is true now, without further waiting

@@ -76,7 +76,7 @@ policy_rules = fields(
 
 
 @pytest.fixture(autouse=True)
-def nft(caplog: pytest.LogCaptureFixture) -> Iterator[Nft]:
+def nft(core_threads: None, caplog: pytest.LogCaptureFixture) -> Iterator[Nft]:
     with netns.empty():
         ip("link", "add", "eth0", "up", "type", "bridge")
         ip("address", "add", "192.0.2.1/24", "dev", "eth0")

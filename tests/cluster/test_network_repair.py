@@ -31,7 +31,7 @@ BACKENDS = Backends({"a": Slice("d", "a", "web", 4, (("", "tcp", 8080),), (Endpo
 
 
 @pytest.fixture(autouse=True)
-def nft() -> Iterator[Nft]:
+def nft(core_threads: None) -> Iterator[Nft]:
     with netns.empty():
         shell("ip link add eth0 up type bridge; ip address add 192.0.2.1/24 dev eth0; ip route add default dev eth0")
         made = Nft()
