@@ -1,0 +1,89 @@
+#!/bin/sh
+# Prints the path of a program of Kubernetes or etcd, and first installs it in .cache/programs if it is missing.
+# usage: sh tests/program.sh NAME [VERSION]
+#   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy
+#       from conda-forge where micromamba is installed and finds the version; else built from the Go module
+#   e2e.test, ginkgo, agnhost, nonewprivs
+#       the conformance suite and the programs in its images; always built from the Go module
+# A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
+set -eu
+cd "$(dirname "$0")/.."
+. deploy/lib.sh
+
+case $#:${1:-} in
+1:-h | 1:--help) show_help tests/program.sh ;;
+[12]:*) name=$1 ;;
+*) usage_error tests/program.sh "expected the name of a program" ;;
+esac
+
+kubernetes=k8s.io/kubernetes
+conda_package=
+case $name in
+etcd) conda_package=etcd go_package=go.etcd.io/etcd/server/v3 ;;
+etcdctl) conda_package=etcd go_package=go.etcd.io/etcd/etcdctl/v3 ;;
+kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
+kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
+kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
+e2e.test) go_package=$kubernetes/test/e2e ;;
+ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
+agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
+*) usage_error tests/program.sh "unknown program $name" ;;
+esac
+
+# conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
+if [ "$conda_package" = etcd ]; then
+    version=${2:-3.6.8}
+    project=etcd conda_version=$version
+else
+    version=${2:-1.34.2}
+    project=kubernetes conda_version=${version%.*}
+fi
+directory=$PWD/.cache/programs/$project-$conda_version
+program=$directory/$name
+
+from_conda_forge() {
+    [ -n "$conda_package" ] && command -v micromamba >/dev/null || return 1
+    environment=$directory/conda/$conda_package
+    [ -x "$environment/bin/$name" ] ||
+        micromamba create -y -q -p "$environment" --override-channels -c conda-forge "$conda_package=$conda_version" \
+            >"$directory/conda.log" 2>&1 || return 1
+    [ -x "$environment/bin/$name" ] && ln -sf "conda/$conda_package/bin/$name" "$program"
+}
+
+# Kubernetes' go.mod names its libraries as directories. Outside its repository they are modules with their own versions.
+require_kubernetes() {
+    "$go" mod download "$kubernetes@v$version"
+    libraries=$(sed -n "s|^.*\(k8s.io/[a-z-]*\) => ./staging/.*|\1 => \1 v0.${version#1.}|p" \
+        "$("$go" env GOMODCACHE)/$kubernetes@v$version/go.mod")
+    printf '\nrequire %s v%s\n\nreplace (\n%s\n)\n' "$kubernetes" "$version" "$libraries" >>go.mod
+}
+
+from_go_module() {
+    say "building $name $version from its Go module"
+    go=$(sh tests/go.sh)
+    mkdir -p "$directory/go/$name"
+    cd "$directory/go/$name"
+    export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
+    printf 'module programs\n\ngo 1.24.0\n' >go.mod
+    ldflags='-s -w'
+    if [ $project = etcd ]; then
+        printf '\nrequire %s v%s\n' "$go_package" "$version" >>go.mod
+    else
+        require_kubernetes
+        stamp='-X k8s.io/component-base/version'
+        ldflags="$ldflags $stamp.gitVersion=v$version $stamp.gitMajor=1 $stamp.gitMinor=${conda_version#1.}"
+    fi
+    if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
+    # Nothing measures the conformance suite's programs, and they compile faster without optimization.
+    [ -n "$conda_package" ] || set -- "$@" -gcflags 'all=-N -l -dwarf=false'
+    "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
+    mv "$name" "$program"
+}
+
+if [ ! -x "$program" ]; then
+    mkdir -p "$directory"
+    exec 9>"$directory/lock"
+    flock 9 # tests that run in parallel ask at the same time
+    [ -x "$program" ] || from_conda_forge || from_go_module >&2
+fi
+echo "$program"
