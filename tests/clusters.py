@@ -6,24 +6,30 @@ containers runs in a separate network namespace (tests/cluster/hosts.py). All fi
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
 import socket
 import ssl
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from polling import DEADLINE_SECONDS
+from polling import eventually as eventually
+
 ROOT = Path(__file__).parents[1]
 KNARR = Path(sys.executable).with_name("knarr")
 KUBECTL = os.environ.get("KUBECTL", "kubectl")
+COMMAND_SECONDS = DEADLINE_SECONDS + 60  # so that a command's own --timeout ends it first
+WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+_PORTS = itertools.cycle(range(20000 + WORKER % 20 * 500, 20500 + WORKER % 20 * 500))
 
 
 @dataclass
@@ -35,7 +41,9 @@ class Done:
     err: str
 
 
-def run(*command: str | os.PathLike[str], stdin: str | None = None, timeout: float = 120, **environment: str) -> Done:
+def run(
+    *command: str | os.PathLike[str], stdin: str | None = None, timeout: float = COMMAND_SECONDS, **environment: str
+) -> Done:
     """Run a command and wait until it ends."""
     done = subprocess.run(
         [os.fspath(each) for each in command],
@@ -50,9 +58,13 @@ def run(*command: str | os.PathLike[str], stdin: str | None = None, timeout: flo
 
 
 def free_port(address: str) -> int:
-    with socket.socket() as probe:
-        probe.bind((address, 0))
-        return int(probe.getsockname()[1])
+    """A port that stays free until it is used. Each process of pytest has its own, and all lie below the range from
+    which the kernel takes ports for outgoing connections."""
+    for port in itertools.islice(_PORTS, 500):
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind((address, port))
+            return port
+    raise AssertionError(f"no free port on {address}")
 
 
 @dataclass
@@ -68,7 +80,7 @@ class Cluster:
     program: str = KUBECTL
     _context: ssl.SSLContext | None = field(default=None, repr=False)
 
-    def up(self, timeout: float = 120) -> Done:
+    def up(self, timeout: float = COMMAND_SECONDS) -> Done:
         return run(
             KNARR, "up", "--detach", "--data-dir", self.data_dir, "--node-ip", self.address, "--port", str(self.port),
             "--runtime", self.runtime, "--node-name", self.node, *self.flags, timeout=timeout,
@@ -90,12 +102,12 @@ class Cluster:
     def pid(self, role: str) -> int:
         return int(self.status()["roles"][role]["pid"])
 
-    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> Done:
+    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> Done:
         """kubectl as the administrator, with its own cache."""
         home = str(self.data_dir / "home")
         return run(self.program, *arguments, stdin=stdin, timeout=timeout, KUBECONFIG=str(self.kubeconfig), HOME=home)
 
-    def ok(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> str:
+    def ok(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> str:
         """The output of kubectl, which must succeed."""
         done = self.kubectl(*arguments, stdin=stdin, timeout=timeout)
         assert done.code == 0, f"kubectl {' '.join(arguments)}: {done.err}{done.out}"
@@ -137,7 +149,7 @@ class Cluster:
             urllib.request.HTTPSHandler(context=context), urllib.request.ProxyHandler({})
         )
         try:
-            with opener.open(request, timeout=30) as answer:
+            with opener.open(request, timeout=DEADLINE_SECONDS) as answer:
                 code, content = answer.status, answer.read()
         except urllib.error.HTTPError as error:
             code, content = error.code, error.read()
@@ -167,19 +179,3 @@ def logs(made: Cluster, lines: int = 30) -> str:
     for path in sorted((made.data_dir / "logs").glob("*.log")):
         parts += [f"--- {path.name}", *path.read_text(errors="replace").splitlines()[-lines:]]
     return "\n".join(parts)
-
-
-def eventually(check: Callable[[], Any], seconds: float = 30, step: float = 0.1) -> Any:
-    """The first true result of `check` within `seconds`. If there is none, the error shows its last result or
-    exception."""
-    end = time.monotonic() + seconds
-    while True:
-        try:
-            answer: Any = check()
-            if answer:
-                return answer
-        except AssertionError as error:
-            answer = error
-        if time.monotonic() > end:
-            raise AssertionError(f"not within {seconds} s: {answer!r}")
-        time.sleep(step)

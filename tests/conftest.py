@@ -1,4 +1,4 @@
-"""Fixtures that all integration tests share."""
+"""Fixtures that all integration tests share. Each test file gets new clusters, so the order of files is irrelevant."""
 
 from __future__ import annotations
 
@@ -8,16 +8,26 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+import hypothesis
 import pytest
 from knarr import _core
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from clusters import ROOT, Cluster, cluster, free_port, logs
+from clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from targets import Target, given
 
 from tests.cluster.agent.dockerd import shared
 from tests.cluster.hosts import HostCluster, hosts
+
+# The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
+
+hypothesis.settings.register_profile(
+    "untimed", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], print_blob=True
+)
+hypothesis.settings.load_profile("untimed")
 
 
 @pytest.fixture(scope="session")
@@ -27,15 +37,14 @@ def core_threads() -> None:
     _core.Dns("cluster.local").listen("127.0.0.1", free_port("127.0.0.1"))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def hollow(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster without containers, for all tests of the API. Tests that run side by side have one for each process."""
-    process = os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")
-    with cluster(tmp_path_factory.mktemp("hollow"), f"127.1.{process}.21") as made:
+    """A cluster without containers, for the tests of the API."""
+    with cluster(tmp_path_factory.mktemp("hollow"), f"127.1.{WORKER}.21") as made:
         yield made
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def target(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Target:
     """The cluster for the API and client tests: the hollow one, or the one of TARGET_KUBECONFIG."""
     folder = tmp_path_factory.mktemp("target")
@@ -54,7 +63,7 @@ def images(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return made
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def real(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[HostCluster]:
     """A cluster that runs containers, with the local images loaded. Needs root.
 
@@ -77,7 +86,7 @@ def real(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[Hos
                 assert done.code == 0, done.err
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def real_docker(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[HostCluster]:
     """The same on Docker Engine."""
     flags = ("--docker", shared().endpoint)

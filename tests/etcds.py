@@ -8,7 +8,6 @@ import functools
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,8 +17,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
 from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
-
-START_SECONDS_MAX = 30.0
+from polling import eventually
 
 
 @functools.cache
@@ -125,10 +123,12 @@ def etcd(folder: Path, hosts: Sequence[tuple[str, tuple[str, ...]]] = (("127.0.0
     try:
         for member in range(len(hosts)):
             made.start(member)
-        end = time.monotonic() + START_SECONDS_MAX
-        while made.ctl("endpoint", "health").code != 0:
-            assert time.monotonic() < end, (folder / "log").read_text()[-2000:]
-            time.sleep(0.1)
+
+        def healthy() -> bool:
+            assert made.ctl("endpoint", "health").code == 0, (folder / "log").read_text()[-2000:]
+            return True
+
+        eventually(healthy)
         yield made
     finally:
         for member in range(len(hosts)):

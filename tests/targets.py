@@ -10,15 +10,16 @@ import base64
 import http.client
 import json
 import os
+import select
 import ssl
-import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from clusters import KUBECTL, Done, run
+from clusters import COMMAND_SECONDS, KUBECTL, Done, run
+from polling import DEADLINE_SECONDS, eventually
 
 
 @dataclass
@@ -65,7 +66,7 @@ class Target:
         path.write_bytes(base64.b64decode(holder[f"{field}-data"]))
         return path
 
-    def connect(self, certified: bool = True, timeout: float = 30) -> http.client.HTTPSConnection:
+    def connect(self, certified: bool = True, timeout: float = DEADLINE_SECONDS) -> http.client.HTTPSConnection:
         """A new connection. certified: whether it uses the administrator's certificate."""
         context = ssl.create_default_context(cafile=str(self.ca))
         if certified:
@@ -86,7 +87,7 @@ class Target:
         certified: bool = True,
         token: str = "",
     ) -> Answer:
-        """Send one request. body: bytes are sent unchanged, anything else as JSON. token: used instead of the
+        """Send one request, once. body: bytes are sent unchanged, anything else as JSON. token: used instead of the
         certificate."""
         certified = certified and not token
         data = body if isinstance(body, bytes) or body is None else json.dumps(body).encode()
@@ -94,20 +95,18 @@ class Target:
         sent |= headers or {}
         if token:
             sent["Authorization"] = f"Bearer {token}"
-        for attempt in (0, 1):
-            connection = self._connections.get(certified) or self.connect(certified)
-            self._connections[certified] = connection
-            try:
-                connection.request(method, path, body=data, headers=sent)
-                answer = connection.getresponse()
-                content = answer.read()
-                break
-            except (http.client.HTTPException, OSError):
-                # the server may have closed an idle connection, or this one after it refused a large body
-                connection.close()
-                self._connections.pop(certified)
-                if attempt:
-                    raise
+        connection = self._connections.pop(certified, None) or self.connect(certified)
+        if connection.sock is not None and select.select([connection.sock], [], [], 0)[0]:
+            connection.close()  # the server has closed it while it was idle; the request opens it again
+        try:
+            connection.request(method, path, body=data, headers=sent)
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+            if not data:
+                raise
+            # A server may reject a body before all of it is sent. Its response can still be read.
+        answer = connection.getresponse()
+        content = answer.read()
+        self._connections[certified] = connection
         return Answer(
             answer.status,
             {name.lower(): value for name, value in answer.getheaders()},
@@ -125,11 +124,11 @@ class Target:
         assert answer.code in (200, 201, 202), answer.body
         return answer.json()
 
-    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> Done:
+    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> Done:
         home = str(self.folder / "home")
         return run(KUBECTL, *arguments, stdin=stdin, timeout=timeout, KUBECONFIG=str(self.kubeconfig), HOME=home)
 
-    def ok(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> str:
+    def ok(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> str:
         done = self.kubectl(*arguments, stdin=stdin, timeout=timeout)
         assert done.code == 0, f"kubectl {' '.join(arguments)}: {done.err}{done.out}"
         return done.out
@@ -137,21 +136,12 @@ class Target:
     def namespace(self, name: str) -> str:
         """A new, empty namespace with its default ServiceAccount. If an earlier run left one with that name, it is
         deleted first."""
-        end = time.monotonic() + 60
         path = f"/api/v1/namespaces/{name}"
-        if self.http("GET", path).code == 200:
-            self.http("DELETE", path)
-        body = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
-        while (answer := self.http("POST", "/api/v1/namespaces", body)).code == 409:
-            assert time.monotonic() < end, f"namespace {name} does not go away: {answer.body!r}"
-            time.sleep(0.2)
-        assert answer.code == 201, answer.body
-        while self.http("GET", f"{path}/serviceaccounts/default").code != 200:
-            assert time.monotonic() < end, f"no default ServiceAccount in {name}"
-            time.sleep(0.05)
-        while self.http("GET", f"{path}/configmaps/kube-root-ca.crt").code != 200:
-            assert time.monotonic() < end, f"no kube-root-ca.crt in {name}"
-            time.sleep(0.05)
+        if self.http("DELETE", path).code != 404:
+            eventually(lambda: self.http("GET", path).code == 404)
+        self.post("/api/v1/namespaces", {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
+        eventually(lambda: self.get(f"{path}/serviceaccounts/default"), step=0.02)
+        eventually(lambda: self.get(f"{path}/configmaps/kube-root-ca.crt"), step=0.02)
         return name
 
     def drop(self, name: str) -> None:

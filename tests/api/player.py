@@ -8,7 +8,7 @@ the body in YAML or JSON. Names that are not headers steer the exchange:
     show: a, b             the headers whose values belong to the answer
     only: .path, .path     the parts of the answer that are compared; all of it otherwise
     raw: yes               the answer as text
-    until: 200 | .path     ask again until the answer has this code or a value at this path, for 20 seconds
+    until: 200 | .path     ask again until the answer has this code or a value at this path
     until: .path = text    the same, until the value is this text
 
 The answer is the code, the shown headers, and the body line by line: `.path = value` for JSON, one block for each line
@@ -19,12 +19,12 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import yaml
+from polling import eventually
 from targets import Answer, Target
 
 STEERING = {"as", "keep", "show", "only", "raw", "size", "until"}
@@ -35,6 +35,9 @@ WHOLE = ("managedFields", "fieldsV1", "columnDefinitions", "cells")
 def flatten(value: Any, path: str = "") -> Iterator[str]:
     """`.path = value` lines, maps in the order of their keys."""
     last = path.rsplit(".", 1)[-1].split("[")[0]
+    if path.endswith(".managedFields") and isinstance(value, list):
+        # The server sorts them by their second first, which two quick writes may or may not share.
+        value = sorted(value, key=lambda entry: (entry["operation"], "time" in entry, entry.get("manager", "")))
     if isinstance(value, dict) and value and last not in WHOLE:
         for key in sorted(value):
             step = f".{key}" if re.fullmatch(r"[\w-]+", key) else f"[{json.dumps(key)}]"
@@ -108,12 +111,14 @@ class Player:
             body = json.dumps(yaml.safe_load(body)).encode()
         who = steering.get("as", [""])[0]
         token = self.kept[who] if who not in ("", "nobody") else ""
-        end = time.monotonic() + 20
+
+        def send() -> Answer:
+            sent = self.target.http(method, path, body, headers=headers, certified=not who, token=token)
+            assert all(reached(sent, wanted) for wanted in steering.get("until", ())), (lines, sent.code, sent.body)
+            return sent
+
         try:
-            answer = self.target.http(method, path, body, headers=headers, certified=not who, token=token)
-            while not all(reached(answer, wanted) for wanted in steering.get("until", ())) and time.monotonic() < end:
-                time.sleep(0.05)
-                answer = self.target.http(method, path, body, headers=headers, certified=not who, token=token)
+            answer = eventually(send, step=0.05)
         except OSError as error:
             return f"no answer: {type(error).__name__}"
         out = [str(answer.code)]

@@ -18,6 +18,7 @@ from targets import Answer, Target
 
 sys.path.insert(0, str(Path(__file__).parent))
 
+from polling import eventually
 from webhooks import Review, Webhook, serving
 
 NAMESPACE = "conversion"
@@ -86,13 +87,7 @@ class Boats:
         }
         self.target.post(DEFINITIONS, body)
         for version in ("v1", "v2"):
-            self.settle(lambda version=version: self.http("GET", version).code == 200)  # type: ignore[misc]
-
-    def settle(self, done: Callable[[], bool]) -> None:
-        end = time.monotonic() + 20
-        while not done():
-            assert time.monotonic() < end
-            time.sleep(0.1)
+            eventually(lambda version=version: self.http("GET", version).code == 200)  # type: ignore[misc]
 
     def path(self, version: str, name: str = "", query: str = "") -> str:
         own = f"/apis/{self.group}/{version}/namespaces/{NAMESPACE}/boats"
@@ -328,7 +323,7 @@ def test_only_what_needs_the_webhook_fails_with_it(boats: Boats) -> None:
         assert (first["type"], last["type"], last["object"]["code"]) == ("ADDED", "ERROR", 500)
         assert last["object"]["message"].startswith(f"conversion webhook for {boats.group}/v1, Kind=Boat failed: ")
     boats.answer(converting(convert))
-    boats.settle(lambda: boats.http("GET", "v2").code == 200)
+    eventually(lambda: boats.http("GET", "v2").code == 200)
     assert boats.names("v2") == ["a"]
 
 

@@ -148,5 +148,5 @@ def test_a_token_ends_with_its_service_account(target: Target) -> None:
     assert target.http("GET", "/api", token=token).code == 200
     assert target.http("DELETE", f"{path}/robot").code == 200
     # a server may cache what it knows about a token for some seconds
-    eventually(lambda: target.http("GET", "/api", token=token).code == 401, 20)
+    eventually(lambda: target.http("GET", "/api", token=token).code == 401)
     target.drop(name)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
+from polling import eventually
 from targets import Answer, Target
 
 DOCS = Path(__file__).parents[2] / "docs" / "admission.md"
@@ -23,10 +23,7 @@ def deployment(replicas: int) -> dict[str, Any]:
 
 def denied(target: Target, path: str, body: dict[str, Any]) -> Answer:
     """Sends a request until it is denied: a kube-apiserver learns of a new policy after a while."""
-    end = time.monotonic() + 20
-    while (answer := target.http("POST", f"{path}?dryRun=All", body)).code == 201 and time.monotonic() < end:
-        time.sleep(0.1)
-    return answer
+    return eventually(lambda: (sent := target.http("POST", f"{path}?dryRun=All", body)).code != 201 and sent)
 
 
 @pytest.fixture

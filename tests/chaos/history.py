@@ -15,6 +15,8 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
+from polling import eventually
+
 
 @dataclass(slots=True)
 class Written:
@@ -87,3 +89,13 @@ class Watched:
             if invented:
                 errors.append(f"{written.name}: {invented[:5]} were never sent")
         return errors
+
+
+def catch_up(watched: list[Watched], revision: int) -> None:
+    """Wait until all watchers have seen `revision`."""
+
+    def check() -> bool:
+        assert all(each.revision >= revision for each in watched), [each.errors for each in watched]
+        return True
+
+    eventually(check)

@@ -21,9 +21,9 @@ from typing import Any
 
 from clusters import KNARR, run
 from history import Written
+from polling import DEADLINE_SECONDS
 from server import MAPS, Server, Writer
 
-READY_SECONDS_MAX = 30.0
 DISK_BYTES = 600 << 20
 
 
@@ -105,7 +105,7 @@ class Masters:
                 if member.process is None or member.process.poll() is not None:
                     member.start()  # as its supervisor would
             logs = [member.log.read_text()[-800:] for member in self.members]
-            assert time.monotonic() - begun < READY_SECONDS_MAX, logs
+            assert time.monotonic() - begun < DEADLINE_SECONDS, logs
             time.sleep(0.05)
         return time.monotonic() - begun
 

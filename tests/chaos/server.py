@@ -16,9 +16,9 @@ from typing import Any
 
 from clusters import free_port
 from history import Watched, Written
+from polling import DEADLINE_SECONDS
 
 KNARR = Path(sys.executable).with_name("knarr")
-READY_SECONDS_MAX = 30
 MAPS = "/api/v1/namespaces/default/configmaps"
 
 
@@ -31,12 +31,13 @@ class Server:
         self.log = folder / "server.log"
         self._context: ssl.SSLContext | None = None
 
-    def start(self) -> None:
+    def start(self, *prefix: str) -> None:
         """Start it and wait until it reports that it serves. Raises AssertionError with its output if it does not."""
+        command = [KNARR, "server", "--data-dir", self.data_dir, "--node-ip", self.address, "--port", str(self.port)]
         reader, writer = os.pipe()
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [KNARR, "server", "--data-dir", self.data_dir, "--node-ip", self.address, "--port", str(self.port)],
+                [*prefix, *command],
                 stdout=log,
                 stderr=log,
                 pass_fds=(writer,),
@@ -53,7 +54,7 @@ class Server:
             [KNARR, "server", "--data-dir", self.data_dir, "--node-ip", self.address, "--port", str(self.port)],
             capture_output=True,
             text=True,
-            timeout=READY_SECONDS_MAX,
+            timeout=DEADLINE_SECONDS,
             check=False,
         )
         assert done.returncode != 0, done.stderr
@@ -67,9 +68,9 @@ class Server:
     def stop(self) -> None:
         if self.process is not None and self.process.poll() is None:
             self.process.terminate()
-            self.process.wait(20)
+            self.process.wait(DEADLINE_SECONDS)
 
-    def connect(self, timeout: float = 10.0) -> http.client.HTTPSConnection:
+    def connect(self, timeout: float = DEADLINE_SECONDS) -> http.client.HTTPSConnection:
         if self._context is None:
             pki = self.data_dir / "pki"
             self._context = ssl.create_default_context(cafile=str(pki / "ca.crt"))

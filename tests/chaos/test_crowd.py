@@ -17,17 +17,14 @@ FILES, CROWD = 200, 400
 def test_a_crowd_of_connections_keeps_nobody_out(tmp_path: Path) -> None:
     server = Server(tmp_path, "127.0.0.27")
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (FILES, hard))
-    try:
-        server.start()
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(2 * CROWD, hard)), hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    server.start("prlimit", f"--nofile={FILES}:")
     try:
         with contextlib.ExitStack() as crowd:
             for _ in range(CROWD):
-                crowd.enter_context(socket.create_connection((server.address, server.port), timeout=5))
+                crowd.enter_context(socket.create_connection((server.address, server.port)))
             body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}
-            code, answer = server.request(server.connect(timeout=5), "POST", MAPS, body)
+            code, answer = server.request(server.connect(), "POST", MAPS, body)
             assert code == 201, answer
     finally:
         server.stop()

@@ -10,14 +10,14 @@ import time
 from pathlib import Path
 
 import pytest
-from history import Watched, Written
+from history import Watched, Written, catch_up
+from polling import DEADLINE_SECONDS
 from server import MAPS, Server, Watcher, Writer
 
 KILLS = 100
 WRITERS, WATCHERS = 6, 2
 # seconds of load between a start and the next kill
 LOAD_MIN, LOAD_MAX = 0.05, 0.9
-CATCH_UP_SECONDS = 30
 
 
 def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -44,7 +44,7 @@ def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsy
         for writer in writers:
             writer.done.set()
         for writer in writers:
-            writer.join(20)
+            writer.join(DEADLINE_SECONDS)
             assert not writer.errors, writer.errors[:5]
         settle(server, writers, watchers)
     finally:
@@ -81,10 +81,7 @@ def settle(server: Server, writers: list[Writer], watchers: list[Watcher]) -> No
     last = max(
         int(item["metadata"]["resourceVersion"]) for item in held.values() if item["metadata"]["name"].startswith("w")
     )
-    end = time.monotonic() + CATCH_UP_SECONDS
-    while any(watcher.watched.revision < last for watcher in watchers):
-        assert time.monotonic() < end, [watcher.watched.errors for watcher in watchers]
-        time.sleep(0.05)
+    catch_up([watcher.watched for watcher in watchers], last)
 
 
 def event(kind: str, name: str, number: int, revision: int) -> dict[str, object]:

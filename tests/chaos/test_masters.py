@@ -16,14 +16,14 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from history import Watched
+from history import Watched, catch_up
 from masters import FAULTS, CarefulWriter, Fault, Masters, group
+from polling import DEADLINE_SECONDS
 from server import MAPS, Watcher
 
 from tests.cluster.hosts import hosts
 
 WRITERS, WATCHERS = 4, 3
-CATCH_UP_SECONDS = 30.0
 ROUND = 25  # faults between two comparisons of the whole history
 KINDS = {kind: (fault, weight) for (kind, fault), weight in zip(FAULTS.items(), (4, 3, 3, 1), strict=True)}
 
@@ -56,7 +56,7 @@ def live(
         for writer in writers:
             writer.done.set()
         for writer in writers:
-            writer.join(20)
+            writer.join(DEADLINE_SECONDS)
         check(masters, writers, [each.watched for each in watchers])
     finally:
         for thread in (*writers, *watchers):
@@ -78,10 +78,7 @@ def check(masters: Masters, writers: list[CarefulWriter], watched: list[Watched]
             assert each.check_read(number, each.name in unsure) == []
         ours = [int(item["metadata"]["resourceVersion"]) for name, item in held.items() if name.startswith("w")]
         last = max([last, *ours])
-    end = time.monotonic() + CATCH_UP_SECONDS
-    while any(each.revision < last for each in watched):
-        assert time.monotonic() < end, [each.errors for each in watched]
-        time.sleep(0.05)
+    catch_up(watched, last)
     for each in watched:
         assert each.check(written) == []
 

@@ -11,11 +11,11 @@ import re
 import socket
 import subprocess
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
 import pytest
+from polling import eventually
 
 ROOT = Path(__file__).parents[2]
 # Like the program in the document, but it takes commands from standard input and answers each line.
@@ -83,10 +83,7 @@ def test_three_processes_share_a_dictionary_and_one_is_killed(processes: Any) ->
     for name in "bc":
         invitation = members["a"].ask(f"shared.member.invite({name!r}, {addresses[name]!r}).hex()")
         members[name] = processes(name, addresses[name], invitation)
-    end = time.monotonic() + 30
-    while sum(member["voter"] for member in members["a"].ask("shared.member.members()")) < 3:
-        assert time.monotonic() < end
-        time.sleep(0.05)
+    eventually(lambda: sum(member["voter"] for member in members["a"].ask("shared.member.members()")) == 3)
     members["b"].ask("shared.update(color='blue', size=3)")
     assert members["c"].ask("dict(shared)") == {"color": "blue", "size": 3}
 

@@ -37,7 +37,7 @@ def test_roles_outlive_the_supervisor_and_the_next_one_adopts_them(own: Cluster)
     )
     assert all(Path(f"/proc/{pid}").exists() for pid in before.values())
     own.ok("create", "deployment", "web", "--image=a/b", "--replicas=2")
-    own.ok("rollout", "status", "deployment/web", "--timeout=30s")
+    own.ok("rollout", "status", "deployment/web", "--timeout=120s")
 
     done = own.up()
     assert done.code == 0, done.err
@@ -54,7 +54,7 @@ def test_roles_outlive_the_supervisor_and_the_next_one_adopts_them(own: Cluster)
 
 def test_each_killed_role_comes_back_and_takes_up_its_work(own: Cluster) -> None:
     own.ok("create", "deployment", "web", "--image=a/b", "--replicas=2")
-    own.ok("rollout", "status", "deployment/web", "--timeout=30s")
+    own.ok("rollout", "status", "deployment/web", "--timeout=120s")
     for turn, role in enumerate(ROLES):
         own.ok("delete", "pod", "-l", "app=web", "--wait=false", "--force")
         os.kill(own.pid(role), signal.SIGKILL)
@@ -62,6 +62,6 @@ def test_each_killed_role_comes_back_and_takes_up_its_work(own: Cluster) -> None
         eventually(lambda role=role: own.status()["roles"].get(role, {}).get("restarts", 0) >= 1)
         name = f"after-{turn}"
         own.ok("apply", "-f", "-", stdin=POD % name)
-        own.ok("wait", "--for=condition=Ready", f"pod/{name}", "--timeout=40s")
-        own.ok("rollout", "status", "deployment/web", "--timeout=40s")
+        own.ok("wait", "--for=condition=Ready", f"pod/{name}", "--timeout=120s")
+        own.ok("rollout", "status", "deployment/web", "--timeout=120s")
         assert own.json("get", "deployment", "web")["status"]["readyReplicas"] == 2

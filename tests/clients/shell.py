@@ -11,12 +11,13 @@ import os
 import shutil
 import subprocess
 
-from clusters import KUBECTL
+from clusters import COMMAND_SECONDS, KUBECTL
 from targets import Target
 
 EVENTUALLY = """#!/bin/sh
 # repeats a command until it succeeds, and shows only its last output
-for _ in $(seq 300); do
+end=$(($(date +%s) + 120))
+while [ "$(date +%s)" -lt $end ]; do
     if out=$("$@" 2>&1); then [ -z "$out" ] || printf '%s\\n' "$out"; exit 0; fi
     sleep 0.1
 done
@@ -45,9 +46,6 @@ class Shell:
             "PATH": f"{commands}:{os.environ['PATH']}",
             "ns": namespace,
             "url": target.url,
-            # compile knarr's own commands once, not for each call
-            "PYTHONDONTWRITEBYTECODE": "",
-            "PYTHONPYCACHEPREFIX": str(target.folder / "bytecode"),
         }
         self.ask(f"kubectl config set-context --current --namespace={namespace}")
 
@@ -59,7 +57,7 @@ class Shell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=120,
+            timeout=COMMAND_SECONDS,
             check=False,
         )
         out = done.stdout.decode(errors="replace").rstrip("\n").replace(str(self.work), "WORK")

@@ -82,10 +82,10 @@ def test_services_of_another_range(target: Target) -> None:
     assert "the provided network does not match the current range" in refused.err
     more = {"apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": {"name": "more"}}
     target.ok("create", "-f", "-", stdin=json.dumps(more | {"spec": {"cidrs": ["10.111.0.0/24"]}}))
-    target.ok("wait", "--for=condition=Ready", "--timeout=30s", "servicecidr/more")
+    target.ok("wait", "--for=condition=Ready", "--timeout=120s", "servicecidr/more")
     target.ok("create", "-f", "-", stdin=json.dumps(service))
     eventually(lambda: "services/default/elsewhere" in target.ok("get", "ipaddresses"))
     target.ok("delete", "servicecidr", "more", "--wait=false")
-    target.ok("wait", "--for=condition=Ready=false", "--timeout=30s", "servicecidr/more")
+    target.ok("wait", "--for=condition=Ready=false", "--timeout=120s", "servicecidr/more")
     target.ok("delete", "service", "elsewhere")
     eventually(lambda: "10.111.0.7" not in target.ok("get", "ipaddresses"))

@@ -40,7 +40,7 @@ def ok(target: Target, *arguments: str, stdin: str | None = None) -> str:
 def test_a_job_completes(jobs: Target) -> None:
     said = ok(jobs, "apply", "-f", "-", stdin=job("done", completions=3, parallelism=2, completionMode="Indexed"))
     assert said == "job.batch/done created\n"
-    assert "condition met" in ok(jobs, "wait", "--for=condition=complete", "--timeout=60s", "job/done")
+    assert "condition met" in ok(jobs, "wait", "--for=condition=complete", "--timeout=120s", "job/done")
     header, row = ok(jobs, "get", "jobs").splitlines()
     assert header.split() == ["NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE"]
     assert row.split()[:3] == ["done", "Complete", "3/3"]
@@ -54,7 +54,7 @@ def test_a_job_completes(jobs: Target) -> None:
 
 def test_a_job_fails(jobs: Target) -> None:
     ok(jobs, "apply", "-f", "-", stdin=job("broken", 3, backoffLimit=0))
-    ok(jobs, "wait", "--for=condition=failed", "--timeout=60s", "job/broken")
+    ok(jobs, "wait", "--for=condition=failed", "--timeout=120s", "job/broken")
     assert ok(jobs, "get", "job", "broken", "--no-headers").split()[:3] == ["broken", "Failed", "0/1"]
     assert "BackoffLimitExceeded" in ok(jobs, "describe", "job", "broken")
     assert ok(jobs, "get", "pods", "--no-headers").split()[2] == "Error"
@@ -67,7 +67,7 @@ def test_a_created_job_runs_until_it_is_suspended(jobs: Target) -> None:
     )
     eventually(lambda: ok(jobs, "get", "job", "plain", "-o", "jsonpath={.status.ready}") == "1")
     ok(jobs, "patch", "job", "plain", "--type=merge", "-p", '{"spec":{"suspend":true}}')
-    ok(jobs, "wait", "--for=condition=suspended", "--timeout=60s", "job/plain")
+    ok(jobs, "wait", "--for=condition=suspended", "--timeout=120s", "job/plain")
     assert ok(jobs, "get", "job", "plain", "--no-headers").split()[1] == "Suspended"
     eventually(lambda: not ok(jobs, "get", "pods", "-l", "job-name=plain", "-o", "name"))
 
@@ -78,14 +78,14 @@ def test_jobs_of_a_cronjob(jobs: Target) -> None:
     body = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "report"}, "spec": spec}
     ok(jobs, "apply", "-f", "-", stdin=json.dumps(body))
     assert ok(jobs, "create", "job", "now", "--from=cronjob/report") == "job.batch/now created\n"
-    ok(jobs, "wait", "--for=condition=complete", "--timeout=60s", "job/now")
+    ok(jobs, "wait", "--for=condition=complete", "--timeout=120s", "job/now")
     header, row = ok(jobs, "get", "cj").splitlines()
     assert header.split("  ")[0] == "NAME" and "TIMEZONE" in header and "LAST SCHEDULE" in header
     assert row.startswith("report") and "0 0 1 1 *" in row and "<none>" in row
     ok(jobs, "patch", "cj", "report", "--type=merge", "-p", '{"spec":{"schedule":"@every 1s"}}')
-    eventually(lambda: "job.batch/report-" in ok(jobs, "get", "jobs", "-o", "name"), 60)
+    eventually(lambda: "job.batch/report-" in ok(jobs, "get", "jobs", "-o", "name"))
     made = next(name for name in ok(jobs, "get", "jobs", "-o", "name").split() if "/report-" in name)
-    ok(jobs, "wait", "--for=condition=complete", "--timeout=60s", made)
+    ok(jobs, "wait", "--for=condition=complete", "--timeout=120s", made)
     eventually(lambda: ok(jobs, "get", "cj", "report", "-o", "jsonpath={.status.lastScheduleTime}"))
     listed = ok(jobs, "get", "jobs,cj", "-o", "name")
     assert "job.batch/now" in listed and "cronjob.batch/report" in listed

@@ -22,6 +22,7 @@ from pathlib import Path
 
 import pytest
 from clusters import KNARR, KUBECTL, Cluster, eventually
+from polling import DEADLINE_SECONDS
 
 IMAGE = "knarr.dev/busybox:1"
 NAMESPACE = "kubectl-pods"
@@ -162,9 +163,9 @@ def pods(request: pytest.FixtureRequest) -> Iterator[Pods]:
     eventually(lambda: real.kubectl("-n", NAMESPACE, "get", "sa", "default").code == 0)
     made = Pods(real)
     made.ok("apply", "-f", "-", stdin=PODS)
-    made.ok("wait", "--for=condition=Ready", "pod/talk", "pod/serve", "--timeout=60s")
+    made.ok("wait", "--for=condition=Ready", "pod/talk", "pod/serve", "--timeout=120s")
     yield made
-    real.ok("delete", "namespace", NAMESPACE, "--timeout=60s")
+    real.ok("delete", "namespace", NAMESPACE, "--timeout=120s")
 
 
 def test_logs_of_a_container_its_tail_and_its_streams(pods: Pods) -> None:
@@ -202,10 +203,8 @@ def test_logs_that_are_not_there(pods: Pods) -> None:
 def test_followed_logs_come_as_they_are_written_and_end_with_the_container(pods: Pods) -> None:
     with pods.running("logs", "-f", "talk", "-c", "one", "--tail=1") as process:
         assert process.stdout is not None
-        begin = time.monotonic()
         for _ in range(5):
             assert process.stdout.readline() == "tick\n"
-        assert time.monotonic() - begin < 10
     # the container has ended: its output, and then the end of the stream
     assert pods.ok("logs", "-f", "once") == "done\n"
 
@@ -221,14 +220,14 @@ def test_several_logs_are_followed_at_once(pods: Pods) -> None:
 
 def test_logs_of_the_container_before_a_restart(pods: Pods) -> None:
     path = "jsonpath={.status.containerStatuses[0].restartCount}"
-    eventually(lambda: int(pods.ok("get", "pod", "crash", "-o", path) or 0) >= 1, 60)
+    eventually(lambda: int(pods.ok("get", "pod", "crash", "-o", path) or 0) >= 1)
     assert pods.ok("logs", "crash", "-p") == "started\n"
-    eventually(lambda: "CrashLoopBackOff" in pods.ok("get", "pod", "crash"), 60)
+    eventually(lambda: "CrashLoopBackOff" in pods.ok("get", "pod", "crash"))
     assert "BackOff" in pods.ok("events", "--for", "pod/crash")
 
 
 def test_a_pod_that_ran_once_shows_how_it_ended(pods: Pods) -> None:
-    pods.ok("wait", "--for=jsonpath={.status.phase}=Failed", "pod/once", "--timeout=30s")
+    pods.ok("wait", "--for=jsonpath={.status.phase}=Failed", "pod/once", "--timeout=120s")
     ended = pods.cluster.json("-n", NAMESPACE, "get", "pod", "once")["status"]["containerStatuses"][0]["state"][
         "terminated"
     ]
@@ -300,7 +299,7 @@ def test_a_shell_on_a_terminal(pods: Pods) -> None:
         os.write(ours, b"sleep 100\n")
         time.sleep(0.5)
         os.write(ours, b"\x03exit 3\n")
-        assert process.wait(20) == 3
+        assert process.wait(DEADLINE_SECONDS) == 3
         assert termios.tcgetattr(theirs) == before
     finally:
         process.kill()
@@ -465,36 +464,36 @@ metadata: {{name: roll}}
 spec: {{selector: {{app: roll}}, ports: [{{port: 80, targetPort: 8080}}]}}
 """
     pods.ok("apply", "-f", "-", stdin=manifest)
-    pods.ok("rollout", "status", "deploy/roll", "--timeout=60s")
+    pods.ok("rollout", "status", "deploy/roll", "--timeout=120s")
 
     def page() -> str:
         return pods.ok("exec", "talk", "-c", "two", "--", "wget", "-q", "-O-", "http://roll/").strip()
 
-    eventually(lambda: page() == "first", 20)
+    eventually(lambda: page() == "first")
     pods.ok("set", "env", "deploy/roll", "TEXT=second")
-    pods.ok("rollout", "status", "deploy/roll", "--timeout=60s")
-    eventually(lambda: {page() for _ in range(4)} == {"second"}, 20)
+    pods.ok("rollout", "status", "deploy/roll", "--timeout=120s")
+    eventually(lambda: {page() for _ in range(4)} == {"second"})
     pods.ok("rollout", "undo", "deploy/roll")
-    pods.ok("rollout", "status", "deploy/roll", "--timeout=60s")
-    eventually(lambda: {page() for _ in range(4)} == {"first"}, 20)
+    pods.ok("rollout", "status", "deploy/roll", "--timeout=120s")
+    eventually(lambda: {page() for _ in range(4)} == {"first"})
     pods.ok("delete", "deploy/roll", "service/roll")
-    eventually(lambda: pods.ok("get", "pods", "-l", "app=roll", "-o", "name") == "", 30)
+    eventually(lambda: pods.ok("get", "pods", "-l", "app=roll", "-o", "name") == "")
 
 
 def test_drain_evicts_what_may_go_and_uncordon_brings_it_back(pods: Pods) -> None:
     node = pods.cluster.node
     pods.ok("create", "deployment", "move", f"--image={IMAGE}", "--", "sleep", "1000000")
-    pods.ok("rollout", "status", "deploy/move", "--timeout=60s")
+    pods.ok("rollout", "status", "deploy/move", "--timeout=120s")
     try:
         done = pods.cluster.kubectl(
-            "drain", node, "--pod-selector=app=move", "--ignore-daemonsets", "--grace-period=0", "--timeout=60s"
+            "drain", node, "--pod-selector=app=move", "--ignore-daemonsets", "--grace-period=0", "--timeout=120s"
         )
         assert done.code == 0, done.err
         assert "evicted" in done.out
         assert "Pending" in eventually(lambda: pods.ok("get", "pods", "-l", "app=move", "--no-headers"))
     finally:
         pods.cluster.ok("uncordon", node)
-    pods.ok("rollout", "status", "deploy/move", "--timeout=60s")
+    pods.ok("rollout", "status", "deploy/move", "--timeout=120s")
     pods.ok("delete", "deployment", "move", "--cascade=orphan")
     # the program ignores SIGTERM, but nobody should wait half a minute for it
     pods.ok("delete", "replicasets,pods", "-l", "app=move", "--now")

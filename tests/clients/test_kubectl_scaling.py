@@ -22,7 +22,7 @@ def web(target: Target) -> Iterator[Target]:
     spec = {"replicas": 2, "selector": {"matchLabels": {"app": "web"}}, "template": template}
     made = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}
     ok(target, "apply", "-f", "-", stdin=json.dumps(made))
-    ok(target, "rollout", "status", "deployment/web", "--timeout=60s")
+    ok(target, "rollout", "status", "deployment/web", "--timeout=120s")
     yield target
     target.drop(NAMESPACE)
 
@@ -42,7 +42,7 @@ def test_top(web: Target) -> None:
 def test_an_autoscaler_scales_and_says_why(web: Target) -> None:
     ok(web, "autoscale", "deployment/web", "--min=1", "--max=3", "--cpu-percent=50")
     eventually(lambda: ok(web, "get", "deployment", "web", "-o", "jsonpath={.spec.replicas}") == "3")
-    ok(web, "wait", "--for=condition=ScalingLimited", "--timeout=30s", "hpa/web")
+    ok(web, "wait", "--for=condition=ScalingLimited", "--timeout=120s", "hpa/web")
     header, row = ok(web, "get", "hpa").splitlines()
     assert header.split() == ["NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE"]
     assert row.split()[:6] == ["web", "Deployment/web", "cpu:", "200%/50%", "1", "3"]

@@ -59,21 +59,21 @@ def phases(cluster: Cluster) -> list[str]:
 @pytest.mark.parametrize(("kind", "name"), [("StatefulSet", "statefulset/db"), ("DaemonSet", "daemonset/db")])
 def test_a_set_is_rolled_out_and_back(cluster: Cluster, kubectl: Callable[..., Done], kind: str, name: str) -> None:
     kubectl("apply", "-f", "-", stdin=json.dumps(workload(kind, **({"replicas": 3} if kind == "StatefulSet" else {}))))
-    kubectl("rollout", "status", name, "--timeout=60s")
+    kubectl("rollout", "status", name, "--timeout=120s")
     assert len(cluster.client.list("pods", labels={"of": kind})) == 3
     kubectl("set", "image", name, "c=two")
-    kubectl("rollout", "status", name, "--timeout=60s")
+    kubectl("rollout", "status", name, "--timeout=120s")
     assert images(cluster, kind) == {"two"}
     history = kubectl("rollout", "history", name).out.splitlines()
     assert [line.split()[0] for line in history[2:] if line] == ["1", "2"]
     kubectl("rollout", "undo", name)
-    kubectl("rollout", "status", name, "--timeout=60s")
+    kubectl("rollout", "status", name, "--timeout=120s")
     assert images(cluster, kind) == {"one"}
     kubectl("rollout", "restart", name)
-    kubectl("rollout", "status", name, "--timeout=60s")
+    kubectl("rollout", "status", name, "--timeout=120s")
     if kind == "StatefulSet":
         kubectl("scale", name, "--replicas=1")
-        kubectl("wait", "--for=delete", "pod/db-1", "--timeout=60s")
+        kubectl("wait", "--for=delete", "pod/db-1", "--timeout=120s")
         assert [pod.metadata.name for pod in cluster.client.list("pods", labels={"of": kind})] == ["db-0"]
     kubectl("delete", name, "--cascade=foreground")
 
@@ -83,8 +83,8 @@ def test_drain_waits_for_the_budget(cluster: Cluster, kubectl: Callable[..., Don
     can."""
     made = workload("StatefulSet", replicas=2, podManagementPolicy="Parallel")
     kubectl("apply", "-f", "-", stdin=f"{json.dumps(made)}\n{json.dumps(BUDGET)}")
-    kubectl("rollout", "status", "statefulset/db", "--timeout=60s")
-    kubectl("wait", "--for=jsonpath={.status.disruptionsAllowed}=1", "pdb/db", "--timeout=60s")
+    kubectl("rollout", "status", "statefulset/db", "--timeout=120s")
+    kubectl("wait", "--for=jsonpath={.status.disruptionsAllowed}=1", "pdb/db", "--timeout=120s")
     nodes = [node.metadata.name for node in cluster.client.list("nodes")]
     kubectl("cordon", *nodes)
     left = ("--ignore-daemonsets", "--force")  # pods of earlier tests may still exist
@@ -102,10 +102,10 @@ def test_drain_waits_for_the_budget(cluster: Cluster, kubectl: Callable[..., Don
             assert line, f"drain ended: {told}"
             told += line
         # the other pod stays as long as no node is found for its peer
-        eventually(lambda: phases(cluster) == ["Pending", "Running"], 60)
+        eventually(lambda: phases(cluster) == ["Pending", "Running"])
         cluster.add_nodes(1)
         _, rest = draining.communicate(timeout=110)
     finally:
         draining.kill()
     assert draining.returncode == 0, rest
-    kubectl("rollout", "status", "statefulset/db", "--timeout=60s")
+    kubectl("rollout", "status", "statefulset/db", "--timeout=120s")

@@ -130,5 +130,5 @@ def test_what_projects_ship_is_accepted_and_runs(cluster: Cluster, tmp_path: Pat
         assert not left
         return True
 
-    eventually(settled, 60)
+    eventually(settled)
     assert refused(found[ALONE:]) == ""

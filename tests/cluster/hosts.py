@@ -7,16 +7,16 @@ there.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from clusters import KNARR, Cluster, Done, run
+from clusters import COMMAND_SECONDS, KNARR, Cluster, Done, run
 
 CGROUPS = Path("/sys/fs/cgroup")
 RUN_DIRS = ("/run", "/var/run", "/tmp", "/var/tmp", "/var/lib", "/var/lib/cni", "/var/lib/cni/results", "/dev/shm")
@@ -33,7 +33,7 @@ class HostCluster(Cluster):
     def prefix(self) -> tuple[str, ...]:
         return ("nsenter", f"--net=/run/netns/{self.namespace}") if self.namespace else ()
 
-    def up(self, timeout: float = 120) -> Done:
+    def up(self, timeout: float = COMMAND_SECONDS) -> Done:
         return run(
             *self.prefix, KNARR, "up", "--detach", "--data-dir", self.data_dir, "--node-ip", self.address,
             "--port", str(self.port), "--runtime", self.runtime, "--node-name", self.node, *self.flags,
@@ -53,7 +53,7 @@ class HostCluster(Cluster):
         found: dict[str, object] = json.loads(done.out)
         return found
 
-    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = 120) -> Done:
+    def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> Done:
         return run(
             *self.prefix, self.program, *arguments, stdin=stdin, timeout=timeout,
             KUBECONFIG=str(self.kubeconfig), HOME=str(self.data_dir / "home"),
@@ -80,16 +80,18 @@ class HostCluster(Cluster):
 @contextmanager
 def hosts(count: int) -> Iterator[list[tuple[str, str]]]:
     """`count` network namespaces as hosts on one bridge: (name, address) each."""
-    number = next(n for n in range(os.getpid() % 100, 200) if not Path(f"/run/netns/kn{n}-0").exists())
+    # Only one process can create the first namespace, which reserves the number until it is deleted.
+    number = next(n for n in range(os.getpid() % 100, 250) if run("ip", "netns", "add", f"kn{n}-0").code == 0)
     bridge, net = f"br-kn{number}", f"10.213.{number}"
     made: list[tuple[str, str]] = []
-    ip("link", "add", bridge, "type", "bridge")
     try:
+        ip("link", "add", bridge, "type", "bridge")
         ip("address", "add", f"{net}.1/24", "dev", bridge)
         ip("link", "set", bridge, "up")
         for i in range(count):
             name, far = f"kn{number}-{i}", f"vkn{number}-{i}"
-            ip("netns", "add", name)
+            if i:
+                ip("netns", "add", name)
             made.append((name, f"{net}.{10 + i}"))
             reset_sysctls(name)
             ip("link", "add", far, "type", "veth", "peer", "name", "eth0", "netns", name)
@@ -100,9 +102,10 @@ def hosts(count: int) -> Iterator[list[tuple[str, str]]]:
             ip("-n", name, "route", "add", "default", "via", f"{net}.1")
         yield made
     finally:
-        for name, _ in made:
-            run("ip", "netns", "delete", name)
         run("ip", "link", "delete", bridge)
+        for i in reversed(range(count)):
+            run("ip", "link", "delete", f"vkn{number}-{i}")  # the kernel would remove it later, after the namespace
+            run("ip", "netns", "delete", f"kn{number}-{i}")
 
 
 def reset_sysctls(namespace: str) -> None:
@@ -128,7 +131,7 @@ class Traces:
     namespaces: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
-        self.network, self.entries, self.sockets = self.network_now(), entries_now(), sockets_now()
+        self.network, self.entries = self.network_now(), entries_now()
 
     def network_now(self) -> str:
         """Links, addresses, nftables and iptables of the host's network namespace."""
@@ -145,6 +148,9 @@ class Traces:
         self.names |= {*tasks, f"knarr-{short_id(str(self.cluster.data_dir.resolve()), self.cluster.node)}"}
         if (folder := Path(self.cluster.socket).parent) == Path("/run", folder.name):
             self.names.add(folder.name)
+        shims = (hashlib.sha256(f"{self.cluster.socket}/k8s.io/{task}".encode()).hexdigest() for task in tasks)
+        self.sockets |= {name for name in shims if (SHIM_SOCKETS / name).exists()}
+        assert self.sockets, "sandboxes without the socket of a shim"
         inodes = {os.stat(f"/proc/{pid}/ns/net").st_ino for pid in tasks.values()}
         self.namespaces |= {path.name for path in Path("/run/netns").iterdir() if path.stat().st_ino in inodes}
         self.namespaces.discard(self.cluster.namespace)
@@ -163,7 +169,7 @@ class Traces:
             found += [f"cgroup {base}/{name}" for name in folders if name in self.names]
         new = entries_now() - self.entries
         found += [f"file {name}" for name in sorted(new) if any(each in name for each in self.names)]
-        found += [f"socket {name}" for name in sorted(sockets_now() - self.sockets) if not answers(name)]
+        found += [f"socket {name}" for name in sorted(self.sockets) if (SHIM_SOCKETS / name).exists()]
         if self.cluster.data_dir.exists():
             found.append(f"data {self.cluster.data_dir}")
         return found
@@ -184,19 +190,3 @@ def processes_of(data_dir: Path) -> list[str]:
 
 def entries_now() -> set[str]:
     return {str(path) for folder in RUN_DIRS if Path(folder).is_dir() for path in Path(folder).iterdir()}
-
-
-def sockets_now() -> set[str]:
-    return {str(path) for path in SHIM_SOCKETS.iterdir()} if SHIM_SOCKETS.is_dir() else set()
-
-
-def answers(path: str) -> bool:
-    """Whether a process listens on a socket file."""
-    with socket.socket(socket.AF_UNIX) as probe:
-        try:
-            probe.connect(path)
-        except FileNotFoundError:
-            return True  # it went meanwhile
-        except OSError:
-            return False
-        return True

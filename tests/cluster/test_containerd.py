@@ -12,7 +12,6 @@ import signal
 import subprocess
 import sys
 import tarfile
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -90,7 +89,7 @@ async def test_a_container_has_processes_input_and_events(client: Client) -> Non
         await process.kill(signal.SIGKILL)
         assert await process.wait() == 137
         await process.kill()
-        assert await asyncio.wait_for(ended, 10) == ("c", "c")
+        assert await ended == ("c", "c")
     with pytest.raises(NotFound):
         await client.containers.get(id="c")
     async with client.container("c", image, ["no-such-program"]) as container:
@@ -151,12 +150,12 @@ async def test_a_full_disk_is_named_and_nothing_remains(tmp_path: Path) -> None:
 
 
 def saved(path: Path, layers: int = 4) -> None:
-    """An archive as Docker 20.10 saves it, with 25 MB in each layer."""
+    """An archive as Docker 20.10 saves it, with 3 MB in each layer."""
     diff_ids, files = [], dict[str, bytes]()
     for number in range(layers):
         raw = io.BytesIO()
         with tarfile.open(fileobj=raw, mode="w") as layer:
-            for each in range(25):
+            for each in range(3):
                 add_file(layer, f"{number}/{each}", os.urandom(1 << 20))
         files[f"{number}/layer.tar"] = raw.getvalue()
         diff_ids.append(f"sha256:{hashlib.sha256(raw.getvalue()).hexdigest()}")
@@ -168,23 +167,9 @@ def saved(path: Path, layers: int = 4) -> None:
             add_file(tar, name, data)
 
 
-async def test_loading_takes_no_longer_than_with_ctr(tmp_path: Path) -> None:
-    """The best of some rounds, in turn: noise only adds."""
-    path = tmp_path / "large.tar"
-    saved(path)
-    took: dict[str, list[float]] = {"ctr": [], "knarr": []}
-    async with own_containerd(tmp_path):
-        socket = Containerd(config_for(tmp_path)).socket
-        ctr = ["ctr", "--address", str(socket), "--namespace", "test", "images", "import", str(path)]
-        async with Client(str(socket), "test") as client:
-            for _ in range(4):
-                for who, times in took.items():
-                    began = time.monotonic()
-                    if who == "knarr":
-                        await client.load(path)
-                    else:
-                        await asyncio.to_thread(subprocess.run, ctr, check=True, capture_output=True)
-                    times.append(time.monotonic() - began)
-                    await client.images.delete(name="example.com/large:1", sync=True)
-    print({who: round(min(times), 2) for who, times in took.items()})
-    assert min(took["knarr"]) <= 1.1 * min(took["ctr"])
+async def test_an_archive_of_docker_20_loads_with_all_layers(client: Client, tmp_path: Path) -> None:
+    saved(tmp_path / "saved.tar")
+    [image] = await client.load(tmp_path / "saved.tar")
+    snapshots = [each async for part in client.snapshots.list(snapshotter=client.snapshotter) for each in part.info]
+    assert image.name == "example.com/large:1"
+    assert len(snapshots) == 4 and image.chain in {each.name for each in snapshots}

@@ -39,14 +39,14 @@ def boat(name: str, **metadata: Any) -> str:
 
 def define(made: Cluster) -> None:
     made.ok("apply", "-f", "-", stdin=definition())
-    made.ok("wait", "--for=condition=Established", "crd/boats.sea.example", "--timeout=20s")
+    made.ok("wait", "--for=condition=Established", "crd/boats.sea.example", "--timeout=120s")
 
 
 @pytest.mark.parametrize("store", ["embedded", "etcd"])
 def test_custom_objects_survive_a_restart(store: str, tmp_path: Path) -> None:
     with etcd(tmp_path / "etcd") as server:
         flags = server.flags if store == "etcd" else ()
-        with cluster(tmp_path / "cluster", "127.0.0.43", "hollow", *flags) as made:
+        with cluster(tmp_path / "cluster", "127.0.0.51", "hollow", *flags) as made:
             define(made)
             made.ok("create", "-f", "-", stdin=boat("anna"))
             before = made.json("get", "boat", "anna")
@@ -58,7 +58,7 @@ def test_custom_objects_survive_a_restart(store: str, tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with cluster(tmp_path_factory.mktemp("custom"), "127.0.0.44") as made:
+    with cluster(tmp_path_factory.mktemp("custom"), "127.0.0.52") as made:
         define(made)
         yield made
 
@@ -131,7 +131,7 @@ def test_a_namespace_takes_its_custom_objects_with_it(made: Cluster) -> None:
 
 
 def test_a_definition_takes_its_objects_with_it(tmp_path: Path) -> None:
-    with cluster(tmp_path, "127.0.0.45") as made:
+    with cluster(tmp_path, "127.0.0.53") as made:
         define(made)
         made.ok("create", "-f", "-", stdin=boat("free"))
         made.ok("create", "-f", "-", stdin=boat("held", finalizers=["sea.example/hold"]))

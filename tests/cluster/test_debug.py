@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import pytest
+from polling import eventually
 
 from tests.cluster.hosts import HostCluster
-from tests.clusters import eventually
 
 PAGE = """
 apiVersion: v1
@@ -39,7 +39,7 @@ spec: {selector: {app: page}, ports: [{name: web, port: 80, targetPort: 8080}]}
 def space(real: HostCluster) -> str:
     real.ok("create", "namespace", "look")
     real.ok("apply", "-n", "look", "-f", "-", stdin=PAGE)
-    real.ok("wait", "-n", "look", "pod/page", "--for=condition=Ready", "--timeout=60s")
+    real.ok("wait", "-n", "look", "pod/page", "--for=condition=Ready", "--timeout=120s")
     return "look"
 
 

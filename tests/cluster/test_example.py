@@ -38,5 +38,5 @@ def test_the_example_is_served_shown_and_can_be_changed(real: HostCluster, image
     assert [line.split()[-1] for line in unchanged.out.splitlines()] == ["unchanged"] * 3, unchanged.out
     changed = FILE.read_text().replace("replicas: 3", "replicas: 1")
     assert "deployment.apps/hello configured" in real.ok("apply", "-f", "-", stdin=changed)
-    real.ok("rollout", "status", "deployment/hello", "--timeout=60s")
+    real.ok("rollout", "status", "deployment/hello", "--timeout=120s")
     real.ok("delete", "-f", str(FILE), "--wait=true")

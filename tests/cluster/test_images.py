@@ -41,7 +41,7 @@ def test_an_image_is_built_shipped_and_run(cluster: HostCluster, images: Path, t
     done = knarr(cluster, "build", tmp_path, "-t", "own:1")
     assert done.code == 0 and "docker.io/library/own:1 is on all nodes" in done.err, done.err
     cluster.ok("run", "own", "--image=own:1", "--restart=Never")
-    cluster.ok("wait", "pod/own", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
+    cluster.ok("wait", "pod/own", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s")
     assert cluster.ok("logs", "own") == "built here\n"
     cluster.ok("delete", "pod", "own")
     subprocess.run([*docker, "tag", "own:1", "example.com/again:2"], check=True)
@@ -59,9 +59,9 @@ def test_a_node_reports_why_it_lacks_an_image(real_docker: HostCluster) -> None:
 
     lost = Entry("example.com/lost:1", "sha256:" + "0" * 64)
     real_docker.ok("patch", "configmap", LIST, "-n", NAMESPACE, "-p", json.dumps({"data": {lost.key: lost.text()}}))
-    assert eventually(lambda: errors() == {lost.name: "no other node has the image"}, 60)
+    assert eventually(lambda: errors() == {lost.name: "no other node has the image"})
     assert knarr(real_docker, "rm", lost.name).code == 0
-    assert eventually(lambda: not errors(), 60)
+    assert eventually(lambda: not errors())
 
 
 def test_what_cannot_be_loaded_is_refused_in_one_line(cluster: HostCluster, tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ def test_indexes_that_fail_and_succeed(real: HostCluster) -> None:
     }
     body = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "real"}, "spec": spec}
     real.ok("apply", "-f", "-", stdin=json.dumps(body))
-    real.ok("wait", "--for=condition=failed", "--timeout=90s", "job/real")
+    real.ok("wait", "--for=condition=failed", "--timeout=120s", "job/real")
     status = real.json("get", "job", "real")["status"]
     assert (status["completedIndexes"], status["failedIndexes"], status["succeeded"]) == ("0,2", "1", 2)
     pods = real.json("get", "pods", "-l", "batch.kubernetes.io/job-completion-index=2")["items"]

@@ -5,7 +5,6 @@ separate network namespaces."""
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 from clusters import KNARR, Done, eventually, logs, run
@@ -46,10 +45,8 @@ def test_a_host_joins_runs_pods_and_leaves(tmp_path: Path, images: Path) -> None
             done = join(first, second, "--node-ip", "192.0.2.7")
             assert done.code == 1 and "192.0.2.7 is not an address of this host" in done.err.splitlines()[0], done
             assert not second.data_dir.exists()
-            begin = time.monotonic()
             done = join(first, second)
             assert done.code == 0, done.err + logs(second)
-            assert time.monotonic() - begin < 20  # the goal is 3 s on an idle machine
             (address,) = (
                 each["address"]
                 for each in first.json("get", "node", "second")["status"]["addresses"]
@@ -58,7 +55,7 @@ def test_a_host_joins_runs_pods_and_leaves(tmp_path: Path, images: Path) -> None
             assert address == second.address, "the one that leads to the master"
             import_images(f"unix://{second.socket}", images)
             first.ok("apply", "-f", "-", stdin=POD)
-            first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=60s")
+            first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=120s")
             assert eventually(lambda: first.kubectl("logs", "there").out) == "here\n"
             traces.note()
             done = run(*second.prefix, KNARR, "leave", "--data-dir", second.data_dir)

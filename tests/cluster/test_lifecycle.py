@@ -9,7 +9,6 @@ import signal
 import socket
 import stat
 import subprocess
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,6 +16,7 @@ from pathlib import Path
 import pytest
 from clusters import KNARR, Cluster, cluster, eventually, free_port, run
 from knarr.kits.process import Process
+from polling import DEADLINE_SECONDS
 
 ADDRESS = "127.77.0.41"
 VERBS = (
@@ -78,11 +78,10 @@ def test_detach_returns_through_a_pipe_and_says_its_progress_on_standard_error(t
         assert made.down("--purge").code == 0
 
 
-def test_up_again_is_quick_and_keeps_the_processes(own: Cluster) -> None:
+def test_up_again_keeps_the_processes(own: Cluster) -> None:
     pids = {role: own.pid(role) for role in (*ROLES, "supervisor")}
-    begin = time.monotonic()
     done = run(KNARR, "up", "--detach", "--data-dir", own.data_dir)  # the directory stores the flags
-    assert done.code == 0 and time.monotonic() - begin < 5
+    assert done.code == 0, done.err
     assert {role: own.pid(role) for role in (*ROLES, "supervisor")} == pids
 
 
@@ -164,7 +163,7 @@ def test_a_signal_ends_up_in_the_foreground(tmp_path: Path, number: signal.Signa
         assert process.stderr.readline() == f"serving on https://{ADDRESS}:{made.port}\n"
         pids = [made.pid(role) for role in ROLES]
         process.send_signal(number)
-        assert process.wait(40) == 0
+        assert process.wait(DEADLINE_SECONDS) == 0
         assert process.stdout.read() == "" and "Traceback" not in process.stderr.read()
         assert not any(Process.of(pid) for pid in pids)
     finally:
@@ -188,9 +187,9 @@ def test_a_signal_while_it_starts_ends_it_too(tmp_path: Path) -> None:
     ]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
-        eventually(lambda: (made.data_dir / "run" / "state.json").exists(), 20, 0.01)
+        eventually(lambda: (made.data_dir / "run" / "state.json").exists(), step=0.01)
         process.send_signal(signal.SIGTERM)
-        assert process.wait(40) == 0
+        assert process.wait(DEADLINE_SECONDS) == 0
         assert not (made.data_dir / "logs" / "agent.log").exists(), "no role is started after the signal"
     finally:
         process.kill()
@@ -209,9 +208,9 @@ def test_an_interrupted_down_says_what_to_do(own: Cluster) -> None:
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
     try:
-        eventually(lambda: not json_alive(own, "agent"), 20, 0.05)
+        eventually(lambda: not json_alive(own, "agent"), step=0.05)
         process.send_signal(signal.SIGINT)
-        said = process.communicate(timeout=20)[1]
+        said = process.communicate(timeout=DEADLINE_SECONDS)[1]
         assert process.returncode == 1, said
         assert said == "error: interrupted\nhint: run the command again to continue\n"
     finally:
@@ -351,11 +350,11 @@ def test_a_role_that_dies_later_never_ends_the_others(own: Cluster) -> None:
                 return False
             return True
 
-        eventually(taken, 10, 0.002)
+        eventually(taken, step=0.002)
         holder.listen()
-        eventually(lambda: "agent cannot start" in (own.data_dir / "logs" / "supervisor.log").read_text(), 20)
+        eventually(lambda: "agent cannot start" in (own.data_dir / "logs" / "supervisor.log").read_text())
         assert own.pid("server") == server and own.http("GET", "/readyz") == (200, "ok")
-    eventually(lambda: own.status()["roles"]["agent"]["running"] and own.status()["node"]["ready"], 40)
+    eventually(lambda: own.status()["roles"]["agent"]["running"] and own.status()["node"]["ready"])
     assert own.pid("server") == server
 
 

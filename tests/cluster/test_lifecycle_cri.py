@@ -54,7 +54,7 @@ def somebody(tmp_path: Path) -> Iterator[tuple[Somebody, str]]:
             cleared = run("nsenter", f"--net=/run/netns/{namespace}", sys.executable, SCRIPT, "clear", found.endpoint)
             assert cleared.code == 0, cleared.err
             os.kill(pid, signal.SIGTERM)
-            eventually(lambda: Process.of(pid) is None, 20)
+            eventually(lambda: Process.of(pid) is None)
             run("sh", "-c", f"grep -o ' {tmp_path}[^ ]*' /proc/self/mounts | sort -r | xargs -r umount -l")
 
 
@@ -71,11 +71,11 @@ def test_only_our_own_sandboxes_are_touched(somebody: tuple[Somebody, str], tmp_
     try:
         done = made.up()
         assert done.code == 0, done.err + logs(made)
-        eventually(lambda: there.tasks() == {stranger}, 20)
+        eventually(lambda: there.tasks() == {stranger})
         assert "containerd" not in made.status()["roles"]  # type: ignore[operator]
         made.ok("apply", "-f", "-", stdin=PODS)
-        made.ok("rollout", "status", "deployment/web", "--timeout=60s")
-        made.ok("wait", "--for=condition=Ready", "pod/mapped", "--timeout=60s")
+        made.ok("rollout", "status", "deployment/web", "--timeout=120s")
+        made.ok("wait", "--for=condition=Ready", "pod/mapped", "--timeout=120s")
         running = there.tasks()
         assert stranger in running and len(running) == 1 + 6
         # its CNI network is unchanged

@@ -78,7 +78,7 @@ def settled(made: HostCluster) -> dict[str, int]:
         tasks = made.tasks()
         return tasks if len(states) == 3 and all(each["ready"] for each in states) and len(tasks) == TASKS else None
 
-    found: dict[str, int] = eventually(ready, 60)
+    found: dict[str, int] = eventually(ready)
     return found
 
 
@@ -114,7 +114,7 @@ def page(made: HostCluster) -> str:
         url = f"http://{made.address}:{port}/"
         return run(*made.prefix, "curl", "-s", "-m", "2", "--noproxy", "*", url).out.strip()
 
-    found: str = eventually(fetched, 20)
+    found: str = eventually(fetched)
     return found
 
 
@@ -156,8 +156,8 @@ def test_a_death_restarts_no_container(two: tuple[HostCluster, HostCluster, Trac
         found = {role: one.status()["roles"][role]["pid"] for role in ROLES}  # type: ignore[index]
         return all(found[role] and (found[role] != pids[role]) == (role in victims) for role in ROLES)
 
-    eventually(all_back, 40)
-    eventually(lambda: one.status()["node"]["ready"], 40)  # type: ignore[index]
+    eventually(all_back)
+    eventually(lambda: one.status()["node"]["ready"])  # type: ignore[index]
     assert one.json("get", "configmap", name)["data"] == {"a": "b"}
     assert settled(one) == before
     counts = [
@@ -166,7 +166,7 @@ def test_a_death_restarts_no_container(two: tuple[HostCluster, HostCluster, Trac
     assert counts == [0, 0, 0]
     # the new processes work
     one.ok("rollout", "restart", "deployment/web")
-    one.ok("rollout", "status", "deployment/web", "--timeout=60s")
+    one.ok("rollout", "status", "deployment/web", "--timeout=120s")
     assert page(one)
 
 
@@ -175,7 +175,7 @@ def test_sigterm_to_the_supervisor_leaves_the_pods(two: tuple[HostCluster, HostC
     eventually(lambda: len(one.tasks()) == TASKS)
     before, pids = settled(one), {role: one.pid(role) for role in ROLES}
     os.kill(pids["supervisor"], signal.SIGTERM)
-    eventually(lambda: not any(role["running"] for role in one.status()["roles"].values()), 40)  # type: ignore[attr-defined]
+    eventually(lambda: not any(role["running"] for role in one.status()["roles"].values()))  # type: ignore[attr-defined]
     assert all(Process.of(pid) for pid in before.values())
     done = one.up()
     assert done.code == 0, done.err

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from clusters import KNARR, Cluster, Done, eventually, logs, run
 from knarr.cluster.process import Process
+from polling import DEADLINE_SECONDS
 
 from .hosts import HostCluster, Traces, hosts, processes_of
 from .test_lifecycle_hosts import ROLES, start
@@ -49,7 +50,7 @@ def kill(made: HostCluster, *roles: str) -> None:
         process = Process.of(made.pid(role))
         assert process is not None
         process.signal(signal.SIGKILL)
-        assert process.wait(10)
+        assert process.wait(DEADLINE_SECONDS)
 
 
 def kill_shims(made: HostCluster) -> None:

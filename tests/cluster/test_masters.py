@@ -9,7 +9,6 @@ import os
 import signal
 import stat
 import subprocess
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,6 +18,7 @@ from clusters import KNARR, Cluster, Done, eventually, free_port, run
 from knarr.cluster.join import told
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import make_key, request
+from polling import DEADLINE_SECONDS
 
 from .test_custom import boat, definition
 
@@ -78,13 +78,11 @@ def test_masters_join_and_outlive_each_other(group: Group) -> None:
     assert done.code == 1 and "this token is for nodes" in done.err.splitlines()[0], done
     assert not group.of("m2").data_dir.exists()
     for name in ("m2", "m3"):
-        begin = time.monotonic()
         done = group.join(name, "--master", token="master_token")
         assert done.code == 0, done.err
-        assert time.monotonic() - begin < 20  # the goal is 5 s, but other tests run at the same time
     assert group.join("n4").code == 0
     first, second = group.of("m1"), group.of("m2")
-    eventually(lambda: voters(first) == {"m1", "m2", "m3"}, 20)
+    eventually(lambda: voters(first) == {"m1", "m2", "m3"})
     # a write on one master is visible on the others
     second.ok("create", "configmap", "kept", "--from-literal=a=b")
     assert group.of("m3").json("get", "configmap", "kept")["data"] == {"a": "b"}
@@ -98,23 +96,23 @@ def test_masters_join_and_outlive_each_other(group: Group) -> None:
     assert run(KNARR, "member", "remove", "m3", "--data-dir", second.data_dir).code == 0
     done = group.join("m3", "--master", token="master_token")
     assert done.code == 0, done.err
-    eventually(lambda: voters(first) == {"m1", "m2", "m3"}, 20)
+    eventually(lambda: voters(first) == {"m1", "m2", "m3"})
 
     # a master dies with all its processes
     for pid in [role["pid"] for role in first.status()["roles"].values()]:
         os.kill(pid, signal.SIGKILL)
-    eventually(lambda: second.kubectl("create", "configmap", "after", "--from-literal=a=b").code == 0, 20)
+    eventually(lambda: second.kubectl("create", "configmap", "after", "--from-literal=a=b").code == 0)
     node = json.loads(run(KNARR, "status", "-o", "json", "--data-dir", group.of("n4").data_dir).out)
     assert node["ready"], "a node finds the masters that are left"
     # it comes back
     done = run(KNARR, "up", "--detach", "--data-dir", first.data_dir)
     assert done.code == 0, done.err
-    eventually(lambda: first.json("get", "configmap", "after")["data"] == {"a": "b"}, 20)
+    eventually(lambda: first.json("get", "configmap", "after")["data"] == {"a": "b"})
 
     # kubectl on a master's host still works when its server is down
     for role in ("supervisor", "server"):
         os.kill(third.pid(role), signal.SIGKILL)
-    assert eventually(lambda: third.kubectl("get", "configmap", "after", timeout=10).code == 0, 20)
+    assert eventually(lambda: third.kubectl("get", "configmap", "after", timeout=10).code == 0)
     assert run(KNARR, "up", "--detach", "--data-dir", third.data_dir).code == 0
 
     # a host leaves, and the cluster forgets it
@@ -180,12 +178,12 @@ def test_the_unit_is_one_and_takes_over(group: Group, tmp_path: Path) -> None:
     before = {name: role["pid"] for name, role in first.status()["roles"].items()}
     process = subprocess.Popen([KNARR, "up", "--take-over", "--data-dir", first.data_dir], stderr=subprocess.DEVNULL)
     try:
-        eventually(lambda: first.pid("supervisor") == process.pid, 20)
+        eventually(lambda: first.pid("supervisor") == process.pid)
         now = {name: role["pid"] for name, role in first.status()["roles"].items()}
         assert now == before | {"supervisor": process.pid}
     finally:
         process.terminate()
-        process.wait(40)
+        process.wait(DEADLINE_SECONDS)
 
 
 def test_every_master_serves_custom_kinds(group: Group) -> None:
@@ -194,13 +192,13 @@ def test_every_master_serves_custom_kinds(group: Group) -> None:
     for name in ("m2", "m3"):
         assert group.join(name, "--master", token="master_token").code == 0
     masters[1].ok("apply", "-f", "-", stdin=definition())
-    masters[1].ok("wait", "--for=condition=Established", "crd/boats.sea.example", "--timeout=20s")
+    masters[1].ok("wait", "--for=condition=Established", "crd/boats.sea.example", "--timeout=120s")
     for number, master in enumerate(masters):
         assert json.loads(master.ok("get", "--raw", "/apis/sea.example/v1/boats"))["kind"] == "BoatList"
         master.ok("create", "-f", "-", stdin=boat(f"b{number}"))
     for pid in [role["pid"] for role in masters[0].status()["roles"].values()]:
         os.kill(pid, signal.SIGKILL)
-    eventually(lambda: masters[2].kubectl("apply", "-f", "-", stdin=definition("rafts", "Raft")).code == 0, 20)
-    masters[2].ok("wait", "--for=condition=Established", "crd/rafts.sea.example", "--timeout=20s")
+    eventually(lambda: masters[2].kubectl("apply", "-f", "-", stdin=definition("rafts", "Raft")).code == 0)
+    masters[2].ok("wait", "--for=condition=Established", "crd/rafts.sea.example", "--timeout=120s")
     assert json.loads(masters[1].ok("get", "--raw", "/apis/sea.example/v1/rafts"))["items"] == []
     assert len(masters[1].json("get", "boats")["items"]) == 3

@@ -52,13 +52,13 @@ def test_all_find_the_masters_that_are_left(tmp_path: Path) -> None:
                 done = join(first, host, *flags)
                 assert done.code == 0, done.err
             # once there are several masters, the first host's kubeconfig leads to living ones
-            eventually(lambda: "https://127.0.0.1:6445" in first.kubeconfig.read_text(), 20)
+            eventually(lambda: "https://127.0.0.1:6445" in first.kubeconfig.read_text())
 
             for role in ("supervisor", "server"):
                 os.kill(first.pid(role), signal.SIGKILL)
-            eventually(lambda: first.kubectl("get", "nodes", timeout=20).code == 0, 30)
+            eventually(lambda: first.kubectl("get", "nodes", timeout=20).code == 0)
             before = renewed(second, "n1")
-            eventually(lambda: renewed(second, "n1") > before, 30, 0.5)
+            eventually(lambda: renewed(second, "n1") > before, step=0.5)
 
             # it is back, and another one falls silent: its connections stay open
             done = run(*first.prefix, KNARR, "up", "--detach", "--data-dir", first.data_dir)
@@ -66,8 +66,8 @@ def test_all_find_the_masters_that_are_left(tmp_path: Path) -> None:
             silent = second.pid("server")
             os.kill(silent, signal.SIGSTOP)
             try:
-                before = eventually(lambda: renewed(first, "m2"), 30)
-                eventually(lambda: renewed(first, "m2") > before, 40, 0.5)
+                before = eventually(lambda: renewed(first, "m2"))
+                eventually(lambda: renewed(first, "m2") > before, step=0.5)
             finally:
                 os.kill(silent, signal.SIGCONT)
         finally:

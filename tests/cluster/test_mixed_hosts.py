@@ -45,7 +45,7 @@ def test_an_image_is_shared_between_the_runtimes(one: str, other: str, tmp_path:
             done = first.knarr("image", "load", tagged_archive(tmp_path, "web:1", "web:latest"))
             assert done.code == 0 and done.err.count("is on all nodes") == 2, done.err
             first.ok("apply", "-f", "-", stdin=POD)
-            first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=60s")
+            first.ok("wait", "--for=condition=Ready", "pod/there", "--timeout=120s")
             assert eventually(lambda: first.kubectl("logs", "there").out) == "here\n"
             done = first.knarr("image", "rm", "knarr.dev/busybox:1", "web:1", "web:latest")
             assert done.code == 0, done.err

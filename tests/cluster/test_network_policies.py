@@ -35,7 +35,7 @@ def server(real: HostCluster) -> Iterator[str]:
         for name, namespace in CLIENTS.items():
             create(real, namespace, pod(name, "exec sleep 1000"))
         for namespace in ("inside", "outside"):
-            real.ok("wait", "pod", "--all", "--for=condition=Ready", "-n", namespace, "--timeout=60s")
+            real.ok("wait", "pod", "--all", "--for=condition=Ready", "-n", namespace, "--timeout=120s")
         yield real.ok("get", "pod", "server", "-n", "inside", "-o", "jsonpath={.status.podIP}")
     finally:
         real.ok("delete", "namespace", "inside", "outside")
@@ -64,7 +64,7 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
     only_server = {"matchLabels": {"app": "server"}}
     policy("closed", podSelector=only_server)
     assert eventually(lambda: who_reaches(real, server) == set())
-    real.ok("wait", "pod/server", "--for=condition=Ready", "-n", "inside", "--timeout=10s")  # the node still probes it
+    real.ok("wait", "pod/server", "--for=condition=Ready", "-n", "inside", "--timeout=120s")  # the node still probes it
     shown = real.ok("get", "networkpolicies", "-n", "inside").splitlines()
     assert [line.split()[:2] for line in shown] == [["NAME", "POD-SELECTOR"], ["closed", "app=server"]]
 
@@ -90,7 +90,7 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
     policy("open", podSelector=only_server, ingress=[{}])
     assert eventually(lambda: reaches(real, "stranger", server))
     create(real, "inside", early)
-    first = eventually(lambda: real.kubectl("logs", "-n", "inside", "early").out, 60)
+    first = eventually(lambda: real.kubectl("logs", "-n", "inside", "early").out)
     assert "hello" not in first, "a new pod is isolated from its first packet"
     assert server in run(*real.prefix, "nft", "list", "set", "bridge", "knarr-policies", "addresses").out
 

@@ -77,14 +77,14 @@ def test_a_node_is_cordoned_drained_deleted_and_comes_back_with_its_agent(first:
         first.ok("scale", "deployment/moves", "--replicas=8")
         before = running(first, "moves").count("b")
         assert eventually(lambda: len(running(first, "moves")) == 8 and running(first, "moves")).count("b") == before
-        assert "drained" in first.ok("drain", "b", "--timeout=60s")
+        assert "drained" in first.ok("drain", "b", "--timeout=120s")
         assert eventually(lambda: len(running(first, "moves")) == 8 and running(first, "moves")) == [first.node] * 8
         first.ok("uncordon", "b")
         assert "SchedulingDisabled" not in first.ok("get", "node", "b")
         first.ok("delete", "node", "b")
         # longer than an agent needs to check its Node
         with pytest.raises(AssertionError):
-            eventually(lambda: node(first, "b"), 12)
+            eventually(lambda: node(first, "b"))
         assert b.down().code == 0
         assert run(KNARR, "up", "--detach", "--data-dir", b.data_dir).code == 0
         assert is_ready(first, "b")

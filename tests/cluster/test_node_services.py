@@ -44,7 +44,7 @@ spec: {type: LoadBalancer, selector: {app: who}, ports: [{port: 80, targetPort: 
 @pytest.fixture
 def who(real: HostCluster) -> Iterator[HostCluster]:
     real.ok("apply", "-f", "-", stdin=WHO)
-    real.ok("wait", "pod/who", "--for=condition=Ready", "--timeout=60s")
+    real.ok("wait", "pod/who", "--for=condition=Ready", "--timeout=120s")
     yield real
     real.ok("delete", "pod/who", "service/first")  # and wait: the next test makes them anew
 

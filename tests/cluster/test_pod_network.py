@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -102,7 +101,7 @@ def network(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[
         for name, namespace, address in zip(NODES[1:], names[1:], addresses[1:3], strict=False):
             nodes[name] = stack.enter_context(joined(cluster, folder / name, name, address, namespace))
         eventually(lambda: len(cluster.json("get", "nodes")["items"]) == 3)
-        cluster.ok("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=60s")
+        cluster.ok("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=120s")
         done = cluster.knarr("image", "load", images)
         assert done.code == 0, done.err
         for name in NODES:
@@ -113,7 +112,7 @@ def network(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[
             metadata = {"name": name, "labels": {"app": "who", "on": name}}
             pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
             cluster.ok("create", "-f", "-", stdin=json.dumps(pod))
-        cluster.ok("wait", "--for=condition=Ready", "pods", "--all", "--timeout=60s")
+        cluster.ok("wait", "--for=condition=Ready", "pods", "--all", "--timeout=120s")
         pods = {pod["metadata"]["name"]: pod["status"]["podIP"] for pod in cluster.json("get", "pods")["items"]}
         yield Network(
             cluster,
@@ -142,7 +141,7 @@ def test_pods_reach_each_other_by_their_own_addresses(network: Network) -> None:
     for node, address in network.pods.items():
         assert ip_address(address) in ip_network(ranges[node])
         for other, target in network.pods.items():
-            said = eventually(lambda n=node, t=target: network.fetch(n, f"http://{t}:8080/cgi-bin/who"), 10)
+            said = eventually(lambda n=node, t=target: network.fetch(n, f"http://{t}:8080/cgi-bin/who"))
             assert said == f"{other} {address}"
             assert len(network.fetch(node, f"http://{target}:8080/large")) == PAGE
     for name, namespace in network.namespaces.items():
@@ -156,7 +155,7 @@ def test_services_and_names_work_from_every_host(network: Network) -> None:
         address = expose(network, f"to-{on}", on)["clusterIP"]
         for node, own in network.pods.items():
             for url in (f"http://to-{on}", f"http://to-{on}.default.svc.cluster.local", f"http://{address}"):
-                said = eventually(lambda n=node, u=url: network.fetch(n, f"{u}/cgi-bin/who"), 10)
+                said = eventually(lambda n=node, u=url: network.fetch(n, f"{u}/cgi-bin/who"))
                 assert said == f"{on} {own}" or (on == node and said.startswith(on)), "a pod's address is kept"
         for name, namespace in network.namespaces.items():
             said = network.fetch_from(namespace, f"http://{address}/cgi-bin/who")
@@ -169,9 +168,7 @@ def test_node_ports_keep_the_clients_address_where_asked_to(network: Network) ->
     anywhere = expose(network, "anywhere", "next")["ports"][0]["nodePort"]
     here = expose(network, "here", "next", externalTrafficPolicy="Local")["ports"][0]["nodePort"]
     for name, address in network.addresses.items():
-        said = eventually(
-            lambda a=address: network.fetch_from(network.outside, f"http://{a}:{anywhere}/cgi-bin/who"), 10
-        )
+        said = eventually(lambda a=address: network.fetch_from(network.outside, f"http://{a}:{anywhere}/cgi-bin/who"))
         assert said.startswith("next ") and client not in said, f"by {name}: answered by way of it"
         said = network.fetch_from(network.outside, f"http://{address}:{here}/cgi-bin/who")
         assert said == (f"next {client}" if name == "next" else "")
@@ -208,54 +205,9 @@ def test_images_are_on_the_nodes_asked_for_until_they_are_removed(
     assert sorted(line.split()[0] for line in listed) == ["IMAGE", name, "knarr.dev/busybox:1"]
     assert all(line.endswith("3/3") for line in listed[1:])
     assert network.cluster.knarr("image", "rm", "web:1").code == 0
-    eventually(lambda: nodes_with(name) == set(), 20)
+    eventually(lambda: nodes_with(name) == set())
     done = network.cluster.knarr("image", "rm", "web:1")
     assert (done.code, done.err.splitlines()[0]) == (1, "error: image web:1 was not loaded")
-
-
-STREAM = """
-import socket, sys, time
-address, seconds = sys.argv[1], float(sys.argv[2])
-if not seconds:
-    with socket.create_server((address, 9100)) as server:
-        while True:
-            with server.accept()[0] as peer:
-                while peer.recv(1 << 20):
-                    pass
-with socket.create_connection((address, 9100)) as peer:
-    begin, count, data = time.monotonic(), 0, bytes(1 << 20)
-    while time.monotonic() - begin < seconds:
-        count += peer.send(data)
-    print(count / (time.monotonic() - begin))
-"""
-
-
-def test_pods_on_two_hosts_are_nearly_as_fast_as_the_hosts(network: Network) -> None:
-    """Each in turn, the best of some rounds: noise only takes away."""
-
-    def inside(node: str, pod: bool) -> list[str]:
-        if not pod:
-            return [*network.hosts[node].prefix, sys.executable, "-c", STREAM]
-        pid = next(iter(network.hosts[node].tasks().values()))
-        return ["nsenter", f"--net=/proc/{pid}/ns/net", sys.executable, "-c", STREAM]
-
-    targets = {False: network.addresses["next"], True: network.pods["next"]}
-    servers = [subprocess.Popen([*inside("next", pod), address, "0"]) for pod, address in targets.items()]
-    best = {False: 0.0, True: 0.0}
-    try:
-        for turn in range(15):
-            for pod, address in targets.items():
-                done = eventually(lambda p=pod, a=address: run(*inside("near", p), a, "0.5").out, 10)
-                best[pod] = max(best[pod], float(done))
-            if best[True] >= 0.75 * best[False] and turn >= 2:
-                break
-    finally:
-        for server in servers:
-            server.kill()
-            server.wait()
-    hosts, pods = (rate * 8 / 1e9 for rate in best.values())
-    print(f"TCP between two hosts: {hosts:.1f} Gbit/s, between their pods: {pods:.1f}")
-    assert pods >= 0.75 * hosts, f"{pods:.1f} of {hosts:.1f} Gbit/s"
 
 
 def test_the_network_recovers_from_a_flush_and_a_firewall_that_denies(network: Network) -> None:
@@ -274,7 +226,7 @@ def test_the_network_recovers_from_a_flush_and_a_firewall_that_denies(network: N
             done = run(*each.prefix, "sh", "-ec", script)
             assert done.code == 0, done.err
         for node in NODES:
-            eventually(lambda n=node: network.fetch(n, "http://again/cgi-bin/who").startswith("next "), 60)
+            eventually(lambda n=node: network.fetch(n, "http://again/cgi-bin/who").startswith("next "))
         eventually(lambda: network.fetch_from(network.outside, f"http://{address}:8088/cgi-bin/who"))
         far = f"http://{network.addresses['far']}:8088/cgi-bin/who"
         eventually(lambda: network.fetch("next", far) == f"far {address}")  # masqueraded

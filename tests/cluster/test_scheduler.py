@@ -17,6 +17,7 @@ import pytest
 from clusters import KNARR, ROOT, eventually
 from knarr import Client, Cluster
 from knarr.sdk.sync import SyncClient
+from polling import DEADLINE_SECONDS
 
 CONFIGURATION = """
 apiVersion: kubescheduler.config.k8s.io/v1
@@ -69,12 +70,12 @@ def test_another_process_takes_over(client: tuple[SyncClient, str], tmp_path: Pa
         return "became leader" in (tmp_path / name).read_text()
 
     with scheduler(tmp_path, "first", kubeconfig) as first:
-        eventually(lambda: leads("first"), 20)
+        eventually(lambda: leads("first"))
         with scheduler(tmp_path, "second", kubeconfig) as second:
             for number in range(20):
                 api.create(pod(f"pod-{number}"))
             for number in range(20):
-                api.wait(f"pod/pod-{number}", "condition=PodScheduled", timeout=20)
+                api.wait(f"pod/pod-{number}", "condition=PodScheduled", timeout=DEADLINE_SECONDS)
             api.create(pod("nowhere", nodeSelector={"disk": "none"}))
 
             def refused() -> bool:
@@ -83,17 +84,17 @@ def test_another_process_takes_over(client: tuple[SyncClient, str], tmp_path: Pa
                     "didn't match Pod's node affinity/selector" in each.get("message", "") for each in conditions
                 )
 
-            eventually(refused, 20)
+            eventually(refused)
             messages = [event.get("message", "") for event in api.list("events")]
             assert any(message.startswith("Successfully assigned default/pod-7 to ") for message in messages)
 
             assert not leads("second")
             first.send_signal(signal.SIGKILL)
             api.create(pod("late"))
-            api.wait("pod/late", "condition=PodScheduled", timeout=40)
+            api.wait("pod/late", "condition=PodScheduled", timeout=DEADLINE_SECONDS)
             assert leads("second")
             second.terminate()
-            assert second.wait(20) == 0
+            assert second.wait(DEADLINE_SECONDS) == 0
 
 
 def test_a_stock_kube_scheduler_works_here(client: tuple[SyncClient, str], tmp_path: Path) -> None:
@@ -107,13 +108,13 @@ def test_a_stock_kube_scheduler_works_here(client: tuple[SyncClient, str], tmp_p
             for number in range(20):
                 api.create(pod(f"pod-{number}"))
             for number in range(20):
-                api.wait(f"pod/pod-{number}", "condition=PodScheduled", timeout=40)
+                api.wait(f"pod/pod-{number}", "condition=PodScheduled", timeout=DEADLINE_SECONDS)
 
             def reported() -> bool:
                 messages = [event.get("note") or event.get("message", "") for event in api.list("events")]
                 return any(message.startswith("Successfully assigned default/pod-7 to ") for message in messages)
 
-            eventually(reported, 20)
+            eventually(reported)
         finally:
             process.terminate()
 

@@ -40,14 +40,14 @@ def test_data_outlives_its_pods_and_goes_with_its_claim(real: HostCluster) -> No
     try:
         real.ok("apply", "-n", "storage", "-f", "-", stdin=CLAIM)
         real.ok("apply", "-n", "storage", "-f", "-", stdin=pod("writer", "echo kept > /data/file"))
-        real.ok("wait", "-n", "storage", "pod/writer", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=60s")
+        real.ok("wait", "-n", "storage", "pod/writer", "--for=jsonpath={.status.phase}=Succeeded", "--timeout=120s")
         claim = real.json("get", "pvc", "-n", "storage", "data")
         assert claim["status"]["phase"] == "Bound" and claim["spec"]["storageClassName"] == "local-path"
         folder = real.data_dir / "volumes" / claim["spec"]["volumeName"]
         assert (folder / "file").read_text() == "kept\n"
         real.ok("delete", "-n", "storage", "pod", "writer")
         real.ok("apply", "-n", "storage", "-f", "-", stdin=pod("reader", "cat /data/file; sleep 3600"))
-        real.ok("wait", "-n", "storage", "pod/reader", "--for=condition=Ready", "--timeout=60s")
+        real.ok("wait", "-n", "storage", "pod/reader", "--for=condition=Ready", "--timeout=120s")
         assert real.ok("logs", "-n", "storage", "reader") == "kept\n"
         real.ok("delete", "-n", "storage", "pvc", "data", "--wait=false")
         assert "Terminating" in real.ok("get", "pvc", "-n", "storage", "data"), "a pod uses it"
@@ -96,9 +96,9 @@ def test_each_pod_of_a_set_finds_its_own_data_again(real: HostCluster) -> None:
     try:
         real.ok("apply", "-n", "sets", "-f", "-", stdin=DATABASE)
         for owner in ("statefulset/db", "daemonset/each"):
-            real.ok("rollout", "status", "-n", "sets", owner, "--timeout=90s")
+            real.ok("rollout", "status", "-n", "sets", owner, "--timeout=120s")
         real.ok("delete", "pod", "-n", "sets", "db-1")
-        real.ok("rollout", "status", "-n", "sets", "statefulset/db", "--timeout=60s")
+        real.ok("rollout", "status", "-n", "sets", "statefulset/db", "--timeout=120s")
         for name, starts in (("db-0", 1), ("db-1", 2)):
             assert real.ok("exec", "-n", "sets", name, "--", "cat", "/data/starts") == f"{name}\n" * starts
     finally:

@@ -16,6 +16,7 @@ from knarr.agent.runtime import (
     SandboxSpec,
 )
 from knarr.agent.runtime.hollow import HollowRuntime
+from polling import DEADLINE_SECONDS
 
 LABELS = {"knarr.dev/test": "suite"}
 
@@ -85,7 +86,7 @@ async def test_the_life_of_a_pod(runtime: Runtime, tmp_path: Path) -> None:
     ended = asyncio.create_task(first_event(runtime))
     await asyncio.sleep(0.2)
     await runtime.stop_container(cid, 0)
-    assert await asyncio.wait_for(ended, 5) == cid
+    assert await asyncio.wait_for(ended, DEADLINE_SECONDS) == cid
     stopped = await runtime.container(cid)
     assert stopped.state is ContainerState.EXITED and stopped.finished_at >= stopped.started_at
     await runtime.stop_container(cid, 0)

@@ -14,13 +14,12 @@ import signal
 import socket
 import subprocess
 import tempfile
-import time
 from pathlib import Path
 
 from knarr.agent.cgroups import Cgroups
 from knarr.agent.mounts import unmount_below
+from polling import eventually
 
-START_SECONDS = 120.0
 CGROUP = f"/knarr-dockerd-{os.getpid()}"
 """For containers that name no parent of their own."""
 FOLDERS = (Path("/run/docker/plugins"), Path("/run/docker"), Path("/etc/docker"))
@@ -59,10 +58,9 @@ class Dockerd:
         ]
         with (self.folder / "log").open("ab") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
-        until = time.monotonic() + START_SECONDS
-        while not self._responds():
-            assert self._process.poll() is None and time.monotonic() < until, (self.folder / "log").read_text()[-3000:]
-            time.sleep(0.05)
+        process = self._process
+        eventually(lambda: process.poll() is not None or self._responds(), step=0.05)
+        assert process.poll() is None, (self.folder / "log").read_text()[-3000:]
 
     def _responds(self) -> bool:
         with socket.socket(socket.AF_UNIX) as probe:

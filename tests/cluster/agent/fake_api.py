@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from aiohttp import web
+from polling import DEADLINE_SECONDS
 
 KINDS = {
     "pods": "Pod",
@@ -84,7 +85,7 @@ class FakeApi:
         else:
             self._store("DELETED", key, obj)
 
-    async def until(self, what: Callable[[], Any], seconds: float = 15.0) -> Any:
+    async def until(self, what: Callable[[], Any], seconds: float = DEADLINE_SECONDS) -> Any:
         """Wait until `what()` is true and return its result. If it fails, the error shows the pods."""
         queue: asyncio.Queue[tuple[str, str, dict[str, Any]]] = asyncio.Queue()
         self._changed.add(queue)

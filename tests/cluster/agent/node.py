@@ -24,6 +24,7 @@ from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.agent.stores import store_of
 from knarr.client import Connection
+from polling import DEADLINE_SECONDS, until
 
 from .dockerd import shared
 from .fake_api import FakeApi
@@ -137,7 +138,7 @@ class TestNode:
         self.agent = Agent(self.config, self._connection)
         await self.agent.__aenter__()
         await self.agent.serve()
-        await asyncio.wait_for(self.agent.node.ready.wait(), 20)
+        await asyncio.wait_for(self.agent.node.ready.wait(), DEADLINE_SECONDS)
 
     async def stop_agent(self) -> None:
         if self.agent is not None:
@@ -179,7 +180,7 @@ class TestNode:
     def ready(self, name: str) -> bool:
         return any(c["type"] == "Ready" and c["status"] == "True" for c in self.status(name).get("conditions") or ())
 
-    async def until_ready(self, name: str, seconds: float = 15.0) -> None:
+    async def until_ready(self, name: str, seconds: float = DEADLINE_SECONDS) -> None:
         await self.api.until(lambda: self.ready(name), seconds)
 
     async def until_ended(self, name: str) -> None:
@@ -187,6 +188,29 @@ class TestNode:
 
     async def until_gone(self, name: str) -> None:
         await self.api.until(lambda: self.api.get("pods", name) is None)
+
+    async def until_event(self, pod: str, kind: str, reason: str, message: str) -> None:
+        await self.api.until(lambda: (kind, reason, message) in self.api.events(pod))
+
+    async def until_sandboxes(self, *names: str) -> None:
+        """Wait until the runtime has the sandboxes of these pods and no others."""
+
+        async def check() -> bool:
+            assert self.agent is not None
+            assert sorted(each.name for each in await self.agent.runtime.sandboxes()) == sorted(names)
+            return True
+
+        await until(check)
+
+    async def until_logged(self, pod: str, text: str) -> str:
+        """Wait until the log of the pod's first container contains `text`. Returns the log."""
+
+        async def check() -> str:
+            log = await self.logs(pod)
+            assert text in log
+            return log
+
+        return str(await until(check))
 
     async def logs(self, pod: str, container: str = "c0", **query: str) -> str:
         from knarr.agent.server import Chunks

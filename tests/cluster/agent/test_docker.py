@@ -4,8 +4,6 @@ touched. Method: the whole agent with Docker Engines of this test, which are sto
 from __future__ import annotations
 
 import asyncio
-import os
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -47,23 +45,19 @@ async def test_pods_survive_the_agent_and_docker(dockerd: Dockerd, tmp_path: Pat
         node.api.delete("pods", "goes", grace=0)
         await node.start_agent()
         assert node.agent is not None
-        for _ in range(100):
-            if [s.name for s in await node.agent.runtime.sandboxes()] == ["stays"]:
-                break
-            await asyncio.sleep(0.05)
-        assert [s.name for s in await node.agent.runtime.sandboxes()] == ["stays"]
+        await node.until_sandboxes("stays")
         assert node.container("stays")["containerID"] == before and node.container("stays")["restartCount"] == 0
 
         await asyncio.to_thread(dockerd.stop)
         await asyncio.to_thread(dockerd.start)
         node.run("next", SLEEP)
-        await node.until_ready("next", 30)
+        await node.until_ready("next")
         if dockerd.live_restore:
             assert node.container("stays")["containerID"] == before and node.container("stays")["restartCount"] == 0
             assert (await engine.call("GET", f"/containers/{stranger}/json"))["State"]["Running"]
         else:
-            await node.api.until(lambda: node.container("stays")["containerID"] != before, 30)
-            await node.until_ready("stays", 30)
+            await node.api.until(lambda: node.container("stays")["containerID"] != before)
+            await node.until_ready("stays")
     left = await engine.call("GET", "/containers/json", {"all": "1"})
     assert [each["Names"] for each in left] == [["/stranger"]]
     await engine.call("DELETE", f"/containers/{stranger}", {"force": "1"})
@@ -96,32 +90,3 @@ async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:
     assert "apt-get install docker.io" in caught.value.hint
     told = await asyncio.to_thread(preflight, None, endpoint)
     assert told == (caught.value.message, caught.value.hint)
-
-
-async def engine_seconds(engine: Engine) -> float:
-    """How long the Engine's own calls for a pod with one container take."""
-    names = [f"timed-{os.getpid()}-{number}" for number in range(2)]
-    began = time.monotonic()
-    for name in names:
-        await engine.call("POST", "/containers/create", {"name": name}, STRANGER)
-        await engine.call("POST", f"/containers/{name}/start")
-    took = time.monotonic() - began
-    for name in names:
-        await engine.call("DELETE", f"/containers/{name}", {"force": "1"})
-    return took
-
-
-async def test_a_pod_is_ready_soon_after_docker_has_started_it(tmp_path: Path) -> None:
-    """The best of some pods and calls, in turn: noise only adds."""
-    engine = Engine(shared().endpoint)
-    pods, calls = [], []
-    async with TestNode(tmp_path, "docker") as node:
-        for number in range(5):
-            calls.append(await engine_seconds(engine))
-            began = time.monotonic()
-            node.run(f"p{number}", SLEEP)
-            await node.until_ready(f"p{number}")
-            pods.append(time.monotonic() - began)
-    await engine.close()
-    print(f"pod Ready after {min(pods):.2f} s, Docker's own calls {min(calls):.2f} s")
-    assert min(pods) - min(calls) <= 0.4

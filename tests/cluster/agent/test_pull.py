@@ -89,7 +89,7 @@ async def test_an_image_is_pulled_from_its_registry(tmp_path: Path, runtime: str
     with registry() as (address, asked):
         async with TestNode(tmp_path, runtime) as node:
             node.run("p", {"image": f"{address}/busybox:1", **sleep})
-            await node.until_ready("p", 30)
+            await node.until_ready("p")
             assert any("/manifests/" in path for path in asked), asked
             assert node.container("p")["imageID"].startswith(f"{address}/busybox@sha256:")
             node.run("q", {"image": f"{address}/absent:1", **sleep})
@@ -127,15 +127,15 @@ async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path
             node.run("refused", {"image": f"{address}/busybox:1", **sleep})
             await node.api.until(lambda: "ErrImagePull" in str(node.api.events("refused")) or asked)
             node.run("p", {"image": f"{address}/busybox:1", **sleep}, imagePullSecrets=[{"name": "login"}])
-            await node.until_ready("p", 30)
+            await node.until_ready("p")
             name, password = LOGIN.split(":")
             mirrored = f"example.invalid: {{mirrors: ['https://{address}']}}\n"
             mirrored += f"other.invalid: {{mirrors: ['https://{address}/cache']}}\n"
             (data / FILE).write_text(f"{address}: {{ca: {ca}, username: {name}, password: {password}}}\n{mirrored}")
             node.run("q", {"image": "example.invalid/busybox:1", **sleep})
-            await node.until_ready("q", 30)
+            await node.until_ready("q")
             node.run("r", {"image": "other.invalid/mirrored:1", **sleep})
-            await node.until_ready("r", 30)
+            await node.until_ready("r")
 
 
 async def test_images_are_pulled_and_loaded_without_overlayfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -30,7 +30,7 @@ async def test_pods_stop_gracefully_at_shutdown_and_run_again_after_boot(tmp_pat
         for name, policy in POLICIES.items():
             node.run(name, CONTAINER, volumes=VOLUMES, restartPolicy=policy, terminationGracePeriodSeconds=60)
         for name in POLICIES:
-            await node.until_ready(name, 60)
+            await node.until_ready(name)
         assert node.agent is not None
         await node.agent.shut_down()
         assert node.condition("Ready") == ("False", "node is shutting down")
@@ -43,7 +43,7 @@ async def test_pods_stop_gracefully_at_shutdown_and_run_again_after_boot(tmp_pat
         await node.start_agent()
 
         for name in ("always", "job"):
-            await node.until_ready(name, 60)
+            await node.until_ready(name)
             uid = (node.api.get("pods", name) or {})["metadata"]["uid"]
             log = node.config.pods_dir / uid / "volumes/kubernetes.io~empty-dir/d/log"
             assert log.read_text().split() == ["start", "hook", "term", "start"]

@@ -43,7 +43,7 @@ async def test_nested_read_only_volumes_survive_an_update_and_a_power_cut(tmp_pa
         ]
         container = {"command": ["sh", "-c", "trap exit TERM; sleep 999 & wait"], "volumeMounts": mounted}
         node.run("p", container, volumes=volumes, securityContext={"runAsGroup": 3000})
-        await node.until_ready("p", 60)
+        await node.until_ready("p")
         assert await show(node) == "3000 one word word tmpfs"
 
         (key,) = node.config.pods_dir.glob("*/volumes/*/m/k")
@@ -60,7 +60,7 @@ async def test_nested_read_only_volumes_survive_an_update_and_a_power_cut(tmp_pa
         assert node.agent is not None
         for worker in node.agent.workers.values():
             await node.agent.runtime.stop_sandbox(next(iter(worker.sandboxes)))
-        await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"), 60)
+        await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"))
         assert await show(node) == "3000 two word word tmpfs"
 
 

@@ -11,13 +11,13 @@ import signal
 import subprocess
 import sys
 import tarfile
-import time
 from pathlib import Path
 
 import pytest
 from knarr._core import PAUSE
 from knarr.agent import AgentConfig
 from knarr.agent.containerd import Containerd, pause_archive
+from polling import DEADLINE_SECONDS, eventually
 
 
 def script(path: Path, text: str) -> Path:
@@ -46,10 +46,7 @@ def test_a_container_s_root_is_open_whatever_mask_the_agent_has(
         os.umask(before)
     assert containerd._process is not None
     try:
-        until = time.monotonic() + 10
-        while not told.exists():
-            assert time.monotonic() < until, "the program did not start"
-            time.sleep(0.01)
+        eventually(lambda: told.exists() and told.read_text())
     finally:
         os.kill(containerd._process.pid, signal.SIGKILL)
     assert told.read_text().strip() == "0022"
@@ -105,12 +102,11 @@ def test_shims_that_containerd_forgot_are_ended_with_their_sockets_and_no_others
         return AgentConfig(kubeconfig=tmp_path, node_name="n", node_ip="127.0.0.1", data_dir=tmp_path / name)
 
     def shim(of: Containerd) -> subprocess.Popen[bytes]:
-        program = ["containerd-shim-runc-v2", "-c", "import time; time.sleep(60)"]
+        program = ["containerd-shim-runc-v2", "-c", "import time; time.sleep(600)"]
         command = [*program, "-namespace", "k8s.io", "-id", "0123", "-address", str(of.socket)]
         process = subprocess.Popen(command, executable=sys.executable)
         # A newly started program has no command line for a moment.
-        while not Path(f"/proc/{process.pid}/cmdline").read_bytes():
-            time.sleep(0.001)
+        eventually(Path(f"/proc/{process.pid}/cmdline").read_bytes, step=0.01)
         return process
 
     def socket_of(of: Containerd) -> Path:
@@ -123,7 +119,7 @@ def test_shims_that_containerd_forgot_are_ended_with_their_sockets_and_no_others
     forgotten, other = shim(ours), shim(theirs)
     try:
         ours.end_shims()
-        assert forgotten.wait(10) == -9
+        assert forgotten.wait(DEADLINE_SECONDS) == -9
         assert other.poll() is None
         assert not socket_of(ours).exists() and socket_of(theirs).exists()
     finally:

@@ -32,11 +32,7 @@ async def test_hollow_pods_become_ready_and_go(
             node.api.delete("pods", f"p{n}")
         await asyncio.gather(*(node.until_gone(f"p{n}") for n in range(20)))
         assert node.agent is not None
-        for _ in range(1500):  # a worker deletes its pod's object before the sandbox
-            if not node.agent.workers:
-                break
-            await asyncio.sleep(0.02)
-        assert await node.agent.runtime.sandboxes() == []
+        await node.until_sandboxes()
     assert "could not rotate a log" not in caplog.text, "there are none"
 
 
@@ -139,7 +135,7 @@ async def test_a_container_that_cannot_start_in_a_dying_sandbox_is_not_to_blame(
             await tried.wait()
             await asyncio.sleep(0.1)
         await runtime.stop_sandbox(sandbox.id)
-        await node.api.until(lambda: node.container("p").get("restartCount") == 1 and node.ready("p"), 5)
+        await node.api.until(lambda: node.container("p").get("restartCount") == 1 and node.ready("p"))
 
 
 @pytest.mark.parametrize("place", ["ContainerStarter.prepare_pod", "container_spec"])

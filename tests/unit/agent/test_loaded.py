@@ -16,6 +16,7 @@ from knarr.agent.loaded import Entry, Known, LoadedImages, entries, url_of, veri
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.kits.oci import Archive, add_file
+from polling import DEADLINE_SECONDS
 
 
 def test_the_list_is_read_as_it_was_written() -> None:
@@ -100,7 +101,9 @@ async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
     patches: asyncio.Queue[dict[str, object]] = asyncio.Queue()
     client.patch.side_effect = lambda _resource, _name, patch: patches.put_nowait(patch)
     reporting = asyncio.create_task(images._transfers.run())
-    errors = {name: each.error for name, each in transfers_of(await asyncio.wait_for(patches.get(), 60)).items()}
+    errors = {
+        name: each.error for name, each in transfers_of(await asyncio.wait_for(patches.get(), DEADLINE_SECONDS)).items()
+    }
     reporting.cancel()
     assert errors == {"r.io/big:1": "the disk is full", "r.io/stalls:1": "peer: the download stalled"}
 
@@ -121,5 +124,5 @@ async def test_an_image_that_another_program_removed_is_fetched_again(
     images = LoadedImages(AsyncMock(), "n", store, tmp_path, peers, AsyncMock(), AsyncMock())
     images._listed("ADDED", {"data": {entry.key: entry.text()}}, None)
     running = asyncio.create_task(images.run())
-    assert await asyncio.wait_for(asked.wait(), 60)
+    assert await asyncio.wait_for(asked.wait(), DEADLINE_SECONDS)
     running.cancel()

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.agent.logs import LogOptions, last_lines, parse_line, read, rotate, tail_offset
+from polling import DEADLINE_SECONDS
 
 
 def line(second: int, text: str, tag: str = "F") -> bytes:
@@ -86,7 +87,7 @@ async def test_follow_goes_on_over_a_rotation_until_the_container_ends(log: Path
     await asyncio.to_thread(log.write_bytes, line(5, "five"))
     await asyncio.sleep(0.4)
     alive = False
-    await asyncio.wait_for(task, 5)
+    await asyncio.wait_for(task, DEADLINE_SECONDS)
     assert bytes(got) == b"four\nfive\n"
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.agent.reporter import Reporter, status_patch
+from polling import DEADLINE_SECONDS
 
 from tests.cluster.agent.fake_api import _merge
 
@@ -103,7 +104,7 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made() -> N
     for n in range(5):
         reporter.offer(running("True", message=str(n)))
         await asyncio.sleep(0)
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(DEADLINE_SECONDS):
         while api.pod["status"].get("message") != "4":  # noqa: ASYNC110 - the API here tells nobody
             await asyncio.sleep(0.01)
     assert len(api.patches) == 2

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +16,7 @@ from knarr.agent.env import Sources
 from knarr.agent.objects import Tokens
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError
 from knarr.client import ApiError
+from polling import until
 
 from tests.cluster.agent.node import TestNode
 
@@ -123,14 +123,6 @@ def test_a_renewed_one_reaches_its_file_in_one_step(tmp_path: Path, monkeypatch:
     assert seen == [("token-1", "token-2")], "one rename, the old text before it and the new one after"
     assert os.readlink(folder / "..data") != version and not (folder / version).exists()
     assert volumes.renew_at() == issuer.now + 2880
-
-
-async def until(check: Callable[[], bool]) -> None:
-    for _ in range(750):
-        if check():
-            return
-        await asyncio.sleep(0.02)
-    raise AssertionError("not within 15 s")
 
 
 async def test_the_agent_renews_by_itself_and_does_not_insist(tmp_path: Path) -> None:

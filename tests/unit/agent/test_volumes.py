@@ -24,6 +24,7 @@ from knarr.agent.objects import volume_of
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import File
+from polling import DEADLINE_SECONDS
 
 #: What claims are bound to.
 VOLUMES: dict[str, dict[str, Any]] = {}
@@ -405,7 +406,7 @@ def test_a_subpath_with_a_loop_of_links_is_rejected(tmp_path: Path) -> None:
 
 async def test_teardown_waits_for_work_whose_caller_was_cancelled(tmp_path: Path) -> None:
     volumes, proceed = PodVolumes(context(tmp_path, SOURCES)), threading.Event()
-    late = asyncio.create_task(volumes.disk.run(lambda: proceed.wait(60) and (tmp_path / "u").mkdir()))
+    late = asyncio.create_task(volumes.disk.run(lambda: proceed.wait(DEADLINE_SECONDS) and (tmp_path / "u").mkdir()))
     await asyncio.sleep(0)
     late.cancel()
     removal = asyncio.create_task(volumes.teardown())

@@ -15,6 +15,7 @@ import pytest
 from knarr import _core
 from knarr.declare import Kind
 from knarr.declare.rules import meta_create, meta_update
+from polling import DEADLINE_SECONDS
 
 Object = dict[str, Any]
 Hook = Callable[[Object, Object, Object | None], Any]
@@ -168,7 +169,7 @@ def test_a_broken_hook_costs_its_request_and_no_other(
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(10)
+        thread.join(DEADLINE_SECONDS)
     assert codes == {"a": 201, "b": 201, "bad": 500, "c": 201, "d": 201}
     assert send(machinery, "get", "bad")[0] == 404
     if broken == "raises":

@@ -21,6 +21,7 @@ from knarr.client.http import Step, Written
 from knarr.client.informer import ObjectSink
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.client.protocol import Preconditions
+from polling import DEADLINE_SECONDS
 
 PODS = Resource("", "v1", "pods", "Pod")
 LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
@@ -209,7 +210,7 @@ async def test_an_informer_pages_follows_resumes_and_lists_again_when_expired(mo
         informer = Informer(client, PODS, sink, seed=1)
         monkeypatch.setattr(informer, "_backoff", 0.01)
         running = asyncio.create_task(informer.run())
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             await third.wait()
         running.cancel()
     assert requests[0]["resourceVersion"] == "0" and requests[1]["continue"] == "more"
@@ -228,7 +229,7 @@ async def test_a_follower_returns_as_soon_as_its_client_reaches_the_server() -> 
     async with HttpClient(Connection((f"http://127.0.0.1:{port}",))) as client:
         follower = Follower(client, PODS, View([]), lambda: None)
         running = asyncio.create_task(follower.run())
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(DEADLINE_SECONDS):
             while not follower.failures:  # noqa: ASYNC110 - it only counts them
                 await asyncio.sleep(0.01)
         async with serving(handler, port):

@@ -90,7 +90,7 @@ def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(
         repaired = cluster.client.get("crd", "boats.sea.example")
         repaired["spec"]["conversion"] = {"strategy": "None"}
         cluster.client.update(repaired)
-        eventually(lambda: cluster.client.list("boats.v1.sea.example") == [], 90)
+        eventually(lambda: cluster.client.list("boats.v1.sea.example") == [])
 
 
 async def test_the_catalog_keeps_the_views_of_an_aggregated_api_that_is_down() -> None:

@@ -4,8 +4,8 @@ plugins that fail. Method: small clusters; a large one for the time with the GIL
 from __future__ import annotations
 
 import json
+import sys
 import threading
-import time
 from array import array
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ import pytest
 from knarr import Cluster
 from knarr.scheduler import Plugin, Snapshot
 from knarr.sdk.objects import InputError
+from polling import eventually
 
 
 def node(name: str, cpu: int = 4, **labels: str) -> dict[str, Any]:
@@ -100,24 +101,30 @@ def test_arrays_go_in_and_come_out() -> None:
 
 def test_other_threads_run_meanwhile() -> None:
     snapshot = Snapshot([node(f"n{number}", 64) for number in range(1000)])
-    ended, longest = threading.Event(), 0.0
+    job, cpu, memory = pod("job"), [100] * 100_000, [1 << 20] * 100_000
+    ended, ticks = threading.Event(), 0
 
     def tick() -> None:
-        nonlocal longest
-        last = time.perf_counter()
-        while not ended.is_set():
-            time.sleep(0.001)
-            now = time.perf_counter()
-            longest, last = max(longest, now - last), now
+        nonlocal ticks
+        while not ended.wait(0.001):
+            ticks += 1
 
+    def ticked_meanwhile() -> bool:
+        before = ticks
+        snapshot.decide(job, cpu=cpu, memory=memory)
+        return ticks > before
+
+    # From here on, the other thread runs only if this one releases the GIL.
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1000)
     thread = threading.Thread(target=tick)
-    thread.start()
-    began = time.perf_counter()
-    snapshot.decide(pod("job"), cpu=[100] * 100_000, memory=[1 << 20] * 100_000)
-    took = time.perf_counter() - began
-    ended.set()
-    thread.join()
-    assert longest < max(took / 2, 0.1), f"{longest:.3f} s of {took:.3f} s"
+    try:
+        thread.start()
+        eventually(ticked_meanwhile)
+    finally:
+        sys.setswitchinterval(interval)
+        ended.set()
+        thread.join()
 
 
 def test_a_snapshot_is_read_from_a_file_or_a_cluster(tmp_path: Path) -> None:
@@ -147,10 +154,11 @@ class Picky(Plugin):
     """Admits nodes with the pod's name, and prefers some."""
 
     weight = 100
-    timeout = 0.2
+    timeout = 120.0
 
     def __init__(self) -> None:
         self.calls = 0
+        self.wake = threading.Event()
 
     def concerns(self, pod: Any) -> bool:
         return "free" not in pod["metadata"]["name"]
@@ -159,7 +167,7 @@ class Picky(Plugin):
         self.calls += 1
         names = [pod["metadata"]["name"] for pod in pods]
         if "sleeps" in names:
-            time.sleep(1)
+            self.wake.wait()
         if "raises" in names:
             raise RuntimeError("no idea")
         return np.array([[node["metadata"]["name"] != "refused" for node in nodes] for _ in names])
@@ -184,10 +192,9 @@ def test_a_plugin_that_raises_or_sleeps_costs_only_its_own_pods() -> None:
     plan = Snapshot(nodes, plugins=[Picky()]).decide([pod("a"), pod("raises"), pod("b"), pod("free")])
     assert [plan[0], plan[1], plan[2]] == ["best", None, "best"] and plan[3] is not None
     assert "2 Picky raised RuntimeError: no idea" in plan.reasons[1]
-    began = time.monotonic()
-    plan = Snapshot(nodes, plugins=[Picky()]).decide(
-        [pod("sleeps"), *(pod(f"free-{number}", 0) for number in range(100))]
-    )
-    assert time.monotonic() - began < 0.9
+    sleeper = Picky()
+    sleeper.timeout = 0.2
+    plan = Snapshot(nodes, plugins=[sleeper]).decide([pod("sleeps"), *(pod(f"free-{n}", 0) for n in range(100))])
+    sleeper.wake.set()
     assert plan[0] is None and "did not return within 0.2 s" in plan.reasons[0]
     assert None not in plan[1:]

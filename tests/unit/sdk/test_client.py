@@ -20,6 +20,7 @@ from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.sdk.objects import InputError, Object, read, wrap
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
+from polling import DEADLINE_SECONDS
 
 if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster
@@ -44,7 +45,7 @@ def kubeconfig(request: pytest.FixtureRequest) -> Path:
 def client(kubeconfig: Path) -> Iterator[SyncClient]:
     with Client.sync(kubeconfig, namespace=NAMESPACE) as made:
         made.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}})
-        made.wait("serviceaccount/default", "create", timeout=20)
+        made.wait("serviceaccount/default", "create", timeout=DEADLINE_SECONDS)
         yield made
         made.delete("namespace", NAMESPACE)
 
@@ -191,7 +192,7 @@ async def test_a_loop_watches_pages_and_keeps_informed(kubeconfig: Path, client:
             await asking.patch("cm/many-1", {"data": {"n": "other"}})
             await asking.delete("cm/many-1")
             assert [(await anext(changes)).type for _ in range(2)] == ["MODIFIED", "DELETED"]
-            async with asyncio.timeout(10):
+            async with asyncio.timeout(DEADLINE_SECONDS):
                 await gone.wait()
             assert held.get("many-1") is None and held.by("n", "many-1") == held.by("n", "other") == []
         await changes.aclose()

@@ -19,6 +19,7 @@ from knarr import Client
 from knarr.client.wire import finish
 from knarr.codec import yaml_dump, yaml_load_all
 from knarr.operators import roles
+from polling import DEADLINE_SECONDS
 
 if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster
@@ -97,13 +98,13 @@ def test_the_operator_works_and_may_do_what_it_declares(knarr_cluster: Cluster, 
             [sys.executable, tmp_path / "teams.py"], env=os.environ | {"KUBECONFIG": str(tmp_path / "config")}
         )
         try:
-            made = client.wait("cm/team", "create", namespace="shop-team", timeout=30)
+            made = client.wait("cm/team", "create", namespace="shop-team", timeout=DEADLINE_SECONDS)
             assert made.data == {"team": "red"}
             client.patch("namespace/shop-team", {"metadata": {"labels": {"team": "blue"}}})
-            client.wait("cm/team", "jsonpath={.data.team}=blue", namespace="shop-team", timeout=30)
+            client.wait("cm/team", "jsonpath={.data.team}=blue", namespace="shop-team", timeout=DEADLINE_SECONDS)
         finally:
             operator.terminate()
-            assert operator.wait(20) == 0
+            assert operator.wait(DEADLINE_SECONDS) == 0
             client.delete("namespace/shop-team")
 
 

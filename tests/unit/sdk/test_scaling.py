@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from knarr import Cluster
+from polling import DEADLINE_SECONDS
 
 LABELS = {"app": "web"}
 
@@ -35,7 +36,7 @@ def test_replicas_follow_the_load() -> None:
         c.add_nodes(2)
         client = c.client
         client.create(deployment("100m"))
-        client.wait("deployment/web", "condition=Available", timeout=30)
+        client.wait("deployment/web", "condition=Available", timeout=DEADLINE_SECONDS)
         client.create(hpa)
         c.advance(minutes=2)
         assert client.get("deployment", "web").spec.replicas == 9

@@ -3,11 +3,10 @@ Method: a control plane in this process, with simulated nodes."""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from typing import Any
 
 from knarr import Cluster
+from polling import DEADLINE_SECONDS, eventually
 
 HOSTNAME = "kubernetes.io/hostname"
 
@@ -25,13 +24,6 @@ def apart(*keys: str) -> dict[str, Any]:
     """Anti-affinity to pods of the same app."""
     term = {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}, "matchLabelKeys": list(keys)}
     return {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
-
-
-def eventually(check: Callable[[], bool]) -> None:
-    end = time.monotonic() + 20
-    while not check():
-        assert time.monotonic() < end
-        time.sleep(0.05)
 
 
 def test_pods_that_exclude_each_other_get_a_node_each() -> None:
@@ -64,12 +56,12 @@ def test_a_gated_pod_waits_until_its_gates_are_removed() -> None:
         c.add_nodes(1)
         c.client.create(pod("gated", schedulingGates=[{"name": "example.com/ready"}]))
         c.client.create(pod("free"))
-        c.client.wait("pod/free", timeout=20)
+        c.client.wait("pod/free", timeout=DEADLINE_SECONDS)
         gated = c.client.get("pod", "gated")
         assert not gated.spec.get("nodeName")
         assert gated.status.conditions[0].reason == "SchedulingGated"
         c.client.patch("pod/gated", {"spec": {"schedulingGates": None}})
-        assert c.client.wait("pod/gated", timeout=20).spec.nodeName == "node-1"
+        assert c.client.wait("pod/gated", timeout=DEADLINE_SECONDS).spec.nodeName == "node-1"
 
 
 def test_a_gang_that_lacks_a_node_for_too_long_gives_back_the_others() -> None:

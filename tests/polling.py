@@ -1,0 +1,46 @@
+"""Waiting for a condition. The deadline only ends a test that would hang; how fast something is belongs in bench/."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import time
+from collections.abc import Callable
+from typing import Any
+
+DEADLINE_SECONDS = 120.0
+
+
+def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.1) -> Any:
+    """The first true result of `check`. A failed assertion in `check` counts as false; the last one is reported."""
+    __tracebackhide__ = True
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            if result := check():
+                return result
+        except AssertionError as error:
+            result = error
+        _check_deadline(end, seconds, result)
+        time.sleep(step)
+
+
+async def until(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.02) -> Any:
+    """`eventually` in an event loop. `check` may be asynchronous."""
+    __tracebackhide__ = True
+    end = time.monotonic() + seconds
+    while True:
+        try:
+            result = check()
+            if result := await result if inspect.isawaitable(result) else result:
+                return result
+        except AssertionError as error:
+            result = error
+        _check_deadline(end, seconds, result)
+        await asyncio.sleep(step)
+
+
+def _check_deadline(end: float, seconds: float, last: object) -> None:
+    __tracebackhide__ = True
+    if time.monotonic() > end:
+        raise AssertionError(f"not within {seconds:g} s: {last!r}") from last if isinstance(last, Exception) else None
