@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -12,7 +11,6 @@ from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Resource
 from knarr.sdk.objects import InputError, Object
 
-_REFRESH: Final = 1.0  # seconds between two look-ups of an unknown kind, which may just have been created
 ALL: Final = "*"
 
 
@@ -36,7 +34,6 @@ class Kinds:
         self._namespace = namespace
         self._served: list[Served] = []
         self._found: dict[str, Served] = {}
-        self._asked = float("-inf")
 
     async def find(self, kind: Any) -> Served:
         """kind: a word as in kubectl, an object, or a class of knarr.types. Raises InputError."""
@@ -54,9 +51,8 @@ class Kinds:
         if found is not None:
             return found
         found = named(self._served, word)
-        if found is None and time.monotonic() - self._asked > _REFRESH:
+        if found is None:  # its CRD may be newer than the list
             self._served, _ = await discover(self._client)
-            self._asked = time.monotonic()
             found = named(self._served, word)
         if found is None:
             raise InputError(f"the server has no kind {word!r}{self._near(word)}")

@@ -17,7 +17,6 @@ from knarr.controllers.runtime.objects import CONFIG_MAPS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.sources import CatalogSources
 from knarr.controllers.runtime.wakes import Itself
-from knarr.sdk.sync import SyncClient
 
 
 class Panic(BaseException):
@@ -81,8 +80,7 @@ def test_a_kind_that_cannot_be_listed_does_not_stop_garbage_collection(
     with Cluster(tmp_path / "data", controllers=("serviceaccount",)) as cluster:
         cluster.client.create(definition)
         cluster.client.wait("crd/boats.sea.example", "condition=Established", timeout=60)
-        with SyncClient(cluster.kubeconfig) as client:  # the first client has cached the earlier kinds
-            client.create({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "b", **gone}})
+        cluster.client.create({"apiVersion": "sea.example/v1", "kind": "Boat", "metadata": {"name": "b", **gone}})
         create_config_map(cluster, name="dependent", **gone)
     with Cluster(tmp_path / "data") as cluster:
         cluster.client.wait("configmap/dependent", "delete", timeout=60)
