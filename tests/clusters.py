@@ -28,6 +28,11 @@ ROOT = Path(__file__).parents[1]
 KNARR = Path(sys.executable).with_name("knarr")
 KUBECTL = os.environ.get("KUBECTL", "kubectl")
 COMMAND_SECONDS = DEADLINE_SECONDS + 60  # so that a command's own --timeout ends it first
+# It may read every file, because the checkout or its Python may be in root's home.
+AS_NOBODY = (
+    "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups",
+    "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search",
+)  # fmt: skip
 WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _PORTS = itertools.cycle(range(20000 + WORKER % 20 * 500, 20500 + WORKER % 20 * 500))
 

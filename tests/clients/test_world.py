@@ -1,6 +1,6 @@
-"""Goal: what well-known projects ship is accepted and runs. Method: kubectl applies their manifests (../shared/world
-beside the checkout, or the folder that WORLD names) to a cluster in this process with hollow nodes. golden.txt there
-lists what a real Kubernetes accepted."""
+"""Goal: what projects ship is accepted and runs. Method: kubectl applies manifests to a cluster in this process with
+hollow nodes: operator.yaml here, and those of well-known projects if the directory WORLD exists (../shared/world by
+default). golden.txt there lists what a real Kubernetes accepted."""
 
 from __future__ import annotations
 
@@ -20,14 +20,8 @@ from knarr.codec import yaml_load_all
 
 WORLD = Path(os.environ.get("WORLD", ROOT.parent / "shared" / "world"))
 ALONE = 7  # so many projects, the first ones, need no custom resources
-MISSING = {
-    "APIService",
-    "ValidatingWebhookConfiguration",
-    "MutatingWebhookConfiguration",
-}
+MISSING = {"APIService"}
 DONE = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "0.1"}
-
-pytestmark = pytest.mark.skipif(not WORLD.is_dir(), reason=f"{WORLD} is not there: WORLD names another folder")
 
 
 def projects() -> dict[str, str]:
@@ -38,24 +32,11 @@ def projects() -> dict[str, str]:
     return dict(rows)
 
 
-def unsupported(document: dict[str, Any]) -> bool:
-    """Missing kinds, and definitions that are converted by webhooks."""
-    if document["kind"] != "CustomResourceDefinition":
-        return document["kind"] in MISSING
-    conversion = document["spec"].get("conversion") or {}
-    return conversion.get("strategy") == "Webhook"
-
-
 def documents(project: str) -> Iterator[dict[str, Any]]:
     """Those that Kubernetes accepted and knarr has the kinds of. Pods of Jobs end on hollow nodes."""
     golden = set((WORLD / "golden.txt").read_text().splitlines())
-    left: set[tuple[str, str]] = set()  # groups and kinds of definitions that are left out
     for document in yaml_load_all((WORLD / f"{project}.yaml").read_bytes()):
-        if not document or (document["apiVersion"].split("/")[0], document["kind"]) in left:
-            continue
-        if unsupported(document):
-            if document["kind"] == "CustomResourceDefinition":
-                left.add((document["spec"]["group"], document["spec"]["names"]["kind"]))
+        if not document or document["kind"] in MISSING:
             continue
         name = document.get("metadata", {}).get("name", "")
         if f"{project} {document['apiVersion']} {document['kind']} {name}" not in golden:
@@ -65,7 +46,7 @@ def documents(project: str) -> Iterator[dict[str, Any]]:
         yield document
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster() -> Iterator[Cluster]:
     with Cluster() as made:
         nodes = made.add_nodes(4)
@@ -75,9 +56,8 @@ def cluster() -> Iterator[Cluster]:
         yield made
 
 
-def apply(cluster: Cluster, folder: Path, project: str, namespace: str) -> str:
+def apply(cluster: Cluster, folder: Path, project: str, namespace: str, given: list[dict[str, Any]]) -> str:
     """What kubectl refuses of a project."""
-    given = list(documents(project))
     spaces = {namespace} | {each.get("metadata", {}).get("namespace") or namespace for each in given}
     made = [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": space}} for space in sorted(spaces)]
     config = folder / f"{project}.conf"
@@ -112,6 +92,24 @@ def unfinished(cluster: Cluster, spaces: set[str]) -> Iterator[str]:
                 yield f"{kind}/{each.metadata.name}"
 
 
+def await_workloads(cluster: Cluster, spaces: set[str]) -> None:
+    def settled() -> bool:
+        assert not list(unfinished(cluster, spaces))
+        return True
+
+    eventually(settled)
+
+
+def test_an_operator_with_webhooks_is_accepted_and_runs(cluster: Cluster, tmp_path: Path) -> None:
+    given = yaml_load_all(Path(__file__).with_name("operator.yaml").read_bytes())
+    assert apply(cluster, tmp_path, "operator", "harbor", list(given)) == ""
+    await_workloads(cluster, {"harbor"})
+    assert [each.metadata.name for each in cluster.client.list("berths.v1.harbor.example", namespace="harbor")] == ["a"]
+    for kind in ("validatingwebhookconfiguration", "mutatingwebhookconfiguration"):
+        assert cluster.client.get(kind, "harbor").webhooks[0].clientConfig.service.name == "operator"
+
+
+@pytest.mark.skipif(not WORLD.is_dir(), reason="WORLD names no directory with manifests of other projects")
 def test_what_projects_ship_is_accepted_and_runs(cluster: Cluster, tmp_path: Path) -> None:
     found = list(projects().items())
     assert len(found) == 12
@@ -119,16 +117,11 @@ def test_what_projects_ship_is_accepted_and_runs(cluster: Cluster, tmp_path: Pat
 
     def refused(some: list[tuple[str, str]]) -> str:
         with ThreadPoolExecutor(2) as threads:
-            return "".join(threads.map(lambda each: apply(cluster, tmp_path, *each), some))
+            return "".join(threads.map(lambda each: apply(cluster, tmp_path, *each, list(documents(each[0]))), some))
 
     assert refused(found[:ALONE]) == ""
     cluster.client.create(key | {"stringData": {"jwtRS256.key": "a", "jwtRS256.key.pub": "b"}}, namespace="bank")
     spaces = {each["metadata"].get("namespace") or space for name, space in found[:ALONE] for each in documents(name)}
 
-    def settled() -> bool:
-        left = list(unfinished(cluster, spaces))
-        assert not left
-        return True
-
-    eventually(settled)
+    await_workloads(cluster, spaces)
     assert refused(found[ALONE:]) == ""

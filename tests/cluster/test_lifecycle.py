@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, cluster, eventually, free_port, run
+from clusters import AS_NOBODY, KNARR, Cluster, cluster, eventually, free_port, run
 from knarr.kits.process import Process
 from polling import DEADLINE_SECONDS
 
@@ -365,7 +365,7 @@ def test_without_root_a_hollow_cluster_needs_nothing(tmp_path: Path) -> None:
     home = Path("/tmp") / f"knarr-test-{os.getpid()}"
     home.mkdir(mode=0o755)
     os.chown(home, 65534, 65534)
-    as_nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "env", f"XDG_STATE_HOME={home}")
+    as_nobody = (*AS_NOBODY, "env", f"XDG_STATE_HOME={home}")
     try:
         done = run(
             *as_nobody,
@@ -379,8 +379,6 @@ def test_without_root_a_hollow_cluster_needs_nothing(tmp_path: Path) -> None:
             "--port",
             str(free_port("127.0.0.1")),
         )
-        if "Permission denied" in done.err and not (home / "knarr").exists():
-            pytest.skip("this checkout cannot be read by other users")
         assert done.code == 0, done.err
         found = json.loads(run(*as_nobody, KNARR, "status", "-o", "json").out)
         assert found["ready"] and found["dataDir"] == str(home / "knarr")

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
+from clusters import AS_NOBODY, KNARR, Cluster, Done, cluster, eventually, free_port, run
 
 ADDRESS = "127.77.0.42"
 PORT = free_port("127.0.0.1")
@@ -263,12 +263,15 @@ def flip(path: Path, at: int) -> None:
         file.write(bytes((byte ^ 0x10,)))
 
 
-@pytest.mark.parametrize("name", ["ca.crt", "ca.key", "sa.key"])
-@pytest.mark.parametrize("how", ["damaged", "missing", "another"])
+@pytest.mark.parametrize(
+    ("name", "how"),
+    [
+        *((name, how) for name in ("ca.crt", "ca.key", "sa.key") for how in ("damaged", "missing")),
+        *((name, "another") for name in ("ca.crt", "ca.key")),  # any key is valid as sa.key
+    ],
+)
 def test_a_damaged_authority_is_refused(stopped: Cluster, name: str, how: str) -> None:
     """Existing credentials depend on these files, so they are never silently created again."""
-    if (name, how) == ("sa.key", "another"):
-        pytest.skip("a key alone cannot tell")
     path = stopped.data_dir / "pki" / name
     kept = path.read_bytes()
     if how == "damaged":
@@ -310,11 +313,9 @@ def test_missing_programs_are_named(tmp_path: Path) -> None:
 
 
 def test_real_containers_need_root(tmp_path: Path) -> None:
-    prefix = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups") if os.geteuid() == 0 else ()
+    prefix = AS_NOBODY if os.geteuid() == 0 else ()
     data_dir = Path("/tmp") / f"knarr-refused-{os.getpid()}"
     done = run(*prefix, KNARR, "up", "--detach", "--data-dir", data_dir, *HOLLOW[2:])
-    if "Permission denied" in done.err and "error:" not in done.err:
-        pytest.skip("this checkout cannot be read by other users")
     refused(done, "needs root", "--runtime hollow")
     assert not data_dir.exists()
 

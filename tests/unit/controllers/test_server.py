@@ -1,7 +1,7 @@
-"""The controllers against a real server: kube-apiserver, or knarr's own.
+"""The controllers against a real server: knarr's own, or a kube-apiserver.
 
-KNARR_TEST_SERVER is the kubeconfig of an administrator. No other controllers may run there. Pods need no node: the
-test acts as the kubelet and writes their status.
+KNARR_TEST_SERVER is the kubeconfig of an administrator of the latter. No other controllers may run there. Pods need no
+node: the test acts as the kubelet and writes their status.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ import asyncio
 import contextlib
 import os
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
+from knarr import Cluster
 from knarr.client import AlreadyExists, Conflict, HttpClient, NotFound, Object, Resource, load_kubeconfig
 from knarr.controllers import load
 from knarr.controllers.runtime.main import RunConfig, serve
@@ -33,30 +34,32 @@ from knarr.controllers.runtime.objects import (
     SERVICES,
 )
 from knarr.controllers.runtime.rbac import roles
+from polling import until
 
-SERVER = os.environ.get("KNARR_TEST_SERVER", "")
-pytestmark = pytest.mark.skipif(not SERVER, reason="KNARR_TEST_SERVER names no kubeconfig")
 BINDINGS = Resource("rbac.authorization.k8s.io", "v1", "clusterrolebindings", "ClusterRoleBinding", namespaced=False)
 
 
-async def eventually(what: str, check: Callable[[], Awaitable[bool]], seconds: float = 20.0) -> None:
-    deadline = asyncio.get_running_loop().time() + seconds
-    while not await check():
-        assert asyncio.get_running_loop().time() < deadline, f"not within {seconds} s: {what}"
-        await asyncio.sleep(0.1)
+@pytest.fixture
+def server() -> Iterator[str]:
+    """The kubeconfig of a server without controllers."""
+    if given := os.environ.get("KNARR_TEST_SERVER"):
+        yield given
+    else:
+        with Cluster(controllers=()) as made:
+            yield str(made.kubeconfig)
 
 
 @contextlib.asynccontextmanager
-async def cluster(tmp_path: os.PathLike[str]) -> AsyncIterator[tuple[HttpClient, str]]:
+async def cluster(server: str, tmp_path: Path) -> AsyncIterator[tuple[HttpClient, str]]:
     """Controllers at work, and a namespace of the test's own, deleted by them at the end."""
-    client = HttpClient(load_kubeconfig(SERVER))
+    client = HttpClient(load_kubeconfig(server))
     for made in roles(load(), "knarr:controller:"):
         with contextlib.suppress(AlreadyExists):
             await client.create(CLUSTER_ROLES if made["kind"] == "ClusterRole" else BINDINGS, made)
     ca = os.path.join(tmp_path, "ca.crt")
     Path(ca).write_text("the root", encoding="ascii")  # noqa: ASYNC240
     stop, ready = asyncio.Event(), asyncio.Event()
-    config = RunConfig(kubeconfig=SERVER, root_ca=ca, on_ready=ready.set, settings={"node_grace_seconds": 2.0})
+    config = RunConfig(kubeconfig=server, root_ca=ca, on_ready=ready.set, settings={"node_grace_seconds": 2.0})
     serving = asyncio.create_task(serve(config, stop))
     namespace = f"t-{uuid.uuid4().hex[:8]}"
     try:
@@ -75,7 +78,7 @@ async def cluster(tmp_path: os.PathLike[str]) -> AsyncIterator[tuple[HttpClient,
                 return True
             return False
 
-        await eventually("the namespace is gone", gone, 30)
+        await until(gone)
     finally:
         stop.set()
         await serving
@@ -117,11 +120,11 @@ async def run_pods(client: HttpClient, namespace: str) -> int:
     return running
 
 
-async def test_a_deployment_from_apply_to_the_end(tmp_path: os.PathLike[str]) -> None:
-    async with cluster(tmp_path) as (client, namespace):
+async def test_a_deployment_from_apply_to_the_end(server: str, tmp_path: Path) -> None:
+    async with cluster(server, tmp_path) as (client, namespace):
         account = lambda: client.get(SERVICE_ACCOUNTS, "default", namespace)  # noqa: E731
-        await eventually("default ServiceAccount", lambda: exists(account))
-        await eventually("root CA", lambda: exists(lambda: client.get(CONFIG_MAPS, "kube-root-ca.crt", namespace)))
+        await until(lambda: exists(account))
+        await until(lambda: exists(lambda: client.get(CONFIG_MAPS, "kube-root-ca.crt", namespace)))
         await client.create(DEPLOYMENTS, deployment(3), namespace)
         service = {"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": "http"}]}
         await client.create(SERVICES, {"metadata": {"name": "web"}, "spec": service}, namespace)
@@ -139,7 +142,7 @@ async def test_a_deployment_from_apply_to_the_end(tmp_path: os.PathLike[str]) ->
                 and reasons == {"Available": "MinimumReplicasAvailable", "Progressing": "NewReplicaSetAvailable"}
             )
 
-        await eventually("three replicas", lambda: complete(3, "1"))
+        await until(lambda: complete(3, "1"))
 
         async def published(count: int) -> bool:
             slices = (await client.list(ENDPOINT_SLICES, namespace))["items"]
@@ -147,15 +150,15 @@ async def test_a_deployment_from_apply_to_the_end(tmp_path: os.PathLike[str]) ->
             subsets = (await client.get(ENDPOINTS, "web", namespace)).get("subsets") or []
             return len(ready) == count == sum(len(s.get("addresses", [])) for s in subsets)
 
-        await eventually("three endpoints", lambda: published(3))
+        await until(lambda: published(3))
         await client.patch(DEPLOYMENTS, "web", deployment(3, "web:2"), namespace)
-        await eventually("the second revision", lambda: complete(3, "2"), 30)
+        await until(lambda: complete(3, "2"))
         sets = (await client.list(REPLICA_SETS, namespace))["items"]
         assert sorted(s["spec"]["replicas"] for s in sets) == [0, 3]
         await client.patch(DEPLOYMENTS, "web", {"spec": {"replicas": 5}}, namespace)
-        await eventually("five replicas", lambda: complete(5, "2"))
+        await until(lambda: complete(5, "2"))
         await client.patch(DEPLOYMENTS, "web", deployment(5, "web:1"), namespace)
-        await eventually("back to the first template, as revision 3", lambda: complete(5, "3"), 30)
+        await until(lambda: complete(5, "3"))
 
         await client.delete(DEPLOYMENTS, "web", namespace, propagation="Foreground")
 
@@ -164,24 +167,24 @@ async def test_a_deployment_from_apply_to_the_end(tmp_path: os.PathLike[str]) ->
             rest = [(await client.list(kind, namespace))["items"] for kind in (DEPLOYMENTS, REPLICA_SETS, PODS)]
             return not any(rest)
 
-        await eventually("sets and pods collected", collected, 30)
+        await until(collected)
 
 
-async def test_orphans_stay_and_are_adopted(tmp_path: os.PathLike[str]) -> None:
-    async with cluster(tmp_path) as (client, namespace):
+async def test_orphans_stay_and_are_adopted(server: str, tmp_path: Path) -> None:
+    async with cluster(server, tmp_path) as (client, namespace):
         await client.create(DEPLOYMENTS, deployment(2), namespace)
 
         async def running() -> bool:
             return await run_pods(client, namespace) == 2
 
-        await eventually("two pods", running)
+        await until(running)
         await client.delete(DEPLOYMENTS, "web", namespace, propagation="Orphan")
 
         async def orphaned() -> bool:
             sets = (await client.list(REPLICA_SETS, namespace))["items"]
             return len(sets) == 1 and not sets[0]["metadata"].get("ownerReferences")
 
-        await eventually("the set lost its owner", orphaned)
+        await until(orphaned)
         before = {pod["metadata"]["uid"] for pod in (await client.list(PODS, namespace))["items"]}
         made = await client.create(DEPLOYMENTS, deployment(2), namespace)
 
@@ -190,13 +193,13 @@ async def test_orphans_stay_and_are_adopted(tmp_path: os.PathLike[str]) -> None:
             owners = [owner["uid"] for s in sets for owner in s["metadata"].get("ownerReferences", [])]
             return owners == [made["metadata"]["uid"]]
 
-        await eventually("the set was adopted", adopted)
+        await until(adopted)
         assert {pod["metadata"]["uid"] for pod in (await client.list(PODS, namespace))["items"]} == before
 
 
-async def test_a_replication_controller_leaves_its_pods(tmp_path: os.PathLike[str]) -> None:
+async def test_a_replication_controller_leaves_its_pods(server: str, tmp_path: Path) -> None:
     """A deletion that does not say orphans them, as no other kind's does; another one of the same labels takes them."""
-    async with cluster(tmp_path) as (client, namespace):
+    async with cluster(server, tmp_path) as (client, namespace):
         template = deployment(2)["spec"]["template"]
         body = {"metadata": {"name": "c"}, "spec": {"replicas": 2, "template": template}}
         made = await client.create(REPLICATION_CONTROLLERS, body, namespace)
@@ -207,7 +210,7 @@ async def test_a_replication_controller_leaves_its_pods(tmp_path: os.PathLike[st
             status = (await client.get(REPLICATION_CONTROLLERS, "c", namespace))["status"]
             return running == 2 and status.get("readyReplicas") == status.get("availableReplicas") == 2
 
-        await eventually("two pods", ready)
+        await until(ready)
         before = {pod["metadata"]["uid"] for pod in (await client.list(PODS, namespace))["items"]}
         await client.delete(REPLICATION_CONTROLLERS, "c", namespace)
 
@@ -220,17 +223,17 @@ async def test_a_replication_controller_leaves_its_pods(tmp_path: os.PathLike[st
             rest = (await client.list(REPLICATION_CONTROLLERS, namespace))["items"]
             return not rest and not await owners()
 
-        await eventually("the pods lost their owner", gone)
+        await until(gone)
         made = await client.create(REPLICATION_CONTROLLERS, body, namespace)
 
         async def adopted() -> bool:
             return await owners() == [made["metadata"]["uid"]] * 2
 
-        await eventually("the pods were adopted", adopted)
+        await until(adopted)
 
 
-async def test_a_silent_node_is_tainted_and_its_pods_evicted(tmp_path: os.PathLike[str]) -> None:
-    async with cluster(tmp_path) as (client, namespace):
+async def test_a_silent_node_is_tainted_and_its_pods_evicted(server: str, tmp_path: Path) -> None:
+    async with cluster(server, tmp_path) as (client, namespace):
         name = f"node-{namespace}"
         await client.create(NODES, {"metadata": {"name": name}})
         ready = {
@@ -243,7 +246,7 @@ async def test_a_silent_node_is_tainted_and_its_pods_evicted(tmp_path: os.PathLi
         now = [{"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0}
                for key in ("unreachable", "not-ready")]  # fmt: skip
         spec = {"nodeName": name, "containers": [{"name": "c", "image": "i"}], "tolerations": now}
-        await eventually("a ServiceAccount", lambda: exists(lambda: client.get(SERVICE_ACCOUNTS, "default", namespace)))
+        await until(lambda: exists(lambda: client.get(SERVICE_ACCOUNTS, "default", namespace)))
         await client.create(PODS, {"metadata": {"name": "p"}, "spec": spec}, namespace)
 
         await client.create(NODES, {"metadata": {"name": f"well-{namespace}"}})
@@ -256,13 +259,13 @@ async def test_a_silent_node_is_tainted_and_its_pods_evicted(tmp_path: os.PathLi
             taints = {(t["key"], t["effect"]) for t in node["spec"].get("taints", [])}
             return {("node.kubernetes.io/unreachable", effect) for effect in ("NoSchedule", "NoExecute")} <= taints
 
-        await eventually("taints", tainted)
+        await until(tainted)
 
         async def evicted() -> bool:
             pod = await client.get(PODS, "p", namespace)
             return "deletionTimestamp" in pod["metadata"]
 
-        await eventually("the pod is evicted", evicted)
+        await until(evicted)
         await client.delete(NODES, name)
         await client.delete(NODES, f"well-{namespace}")
 

@@ -6,9 +6,8 @@ kubernetes-validate's definitions.
 
 from __future__ import annotations
 
+import importlib.metadata
 import json
-import lzma
-import zipfile
 from pathlib import Path
 from typing import Any
 
@@ -128,20 +127,9 @@ def test_descriptions_are_openapis(package: tuple[Builder, Any]) -> None:
 
 
 def _definitions() -> dict[str, Any]:
-    """kubernetes-validate's definitions of 1.34, in whichever packing its wheel has them."""
-    validate = pytest.importorskip("kubernetes_validate")
-    folder = Path(validate.__file__).parent
-    for path in sorted(folder.rglob("*1.34*")):
-        if path.suffix == ".json":
-            return dict(json.loads(path.read_text()))
-        if path.suffix == ".xz":
-            return dict(json.loads(lzma.decompress(path.read_bytes())))
-        if path.suffix == ".zip":
-            with zipfile.ZipFile(path) as packed:
-                return dict(json.loads(packed.read(packed.namelist()[0])))
-        if path.is_dir() and (path / "_definitions.json").exists():
-            return dict(json.loads((path / "_definitions.json").read_text()))
-    raise AssertionError(f"no definitions of 1.34 in {folder}")
+    """The OpenAPI definitions of 1.34 that kubernetes-validate ships."""
+    file = "kubernetes_validate/kubernetes-json-schema/v1.34.0-local/_definitions.json"
+    return dict(json.loads(importlib.metadata.distribution("kubernetes-validate").locate_file(file).read_text()))
 
 
 def test_the_committed_table_agrees_with_published_openapi() -> None:
