@@ -1,65 +1,133 @@
 #!/bin/sh
-# Runs every test; sets up what they need.
-# usage: sh tests/run.sh [lint|rust|sim|python|cluster ...]      no argument: all of them, in this order
-# KUBECTL=FILE, ETCD=FILE: the kubectl and the etcd to test with. KEEP_GOING=1: run the later stages although one failed.
+# Runs the tests. Each stage first installs and builds what it needs.
+# usage: sh tests/run.sh [STAGE ...]      no argument: lint rust sim python cluster
+#   quick     lint, and the unit tests of Rust and Python
+#   lint      formatting, lints, types, layers, generated files
+#   rust      all tests of the crates, some with a real etcd
+#   sim       the simulation of store and Raft
+#   python    tests/unit and tests/tidy
+#   cluster   all other Python tests: servers, clients, containers, faults. The only stage that needs root
+# SEED=N: the seed of property tests (1). WORKERS=N: processes of pytest. KEEP_GOING=1: continue after a failed stage.
+# KUBECTL=FILE, ETCD=FILE, KUBE_SCHEDULER=FILE: test with these programs.
 set -eu
 cd "$(dirname "$0")/.."
 . deploy/lib.sh
 
-start=$(date +%s)
-need_rust
-[ "$(id -u)" != 0 ] || { build_packages; node_packages; docker_packages; install_packages curl=curl sysctl=procps systemd-analyze=systemd faketime=faketime strace=strace; }
-build
-.venv/bin/pip install --disable-pip-version-check -q -r tests/requirements.txt
-. .venv/bin/activate
-# one target directory and one profile for the wheel, the tests and clippy
-CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}
-KUBECTL=$(sh tests/kubectl.sh)
-ETCD=$(sh tests/etcd.sh)
-GO=$(sh tests/go.sh)
-PATH=$PATH:$(dirname "$GO")
-# golden objects and the sources that the generated tables are compared with
-for module in k8s.io/api@v0.34.2 k8s.io/apimachinery@v0.34.2; do "$GO" mod download "$module"; done
-export CARGO_TARGET_DIR ETCD KUBECTL PATH
+stages=${*:-lint rust sim python cluster}
+for stage in $stages; do
+    case $stage in
+    quick | lint | rust | sim | python) ;;
+    cluster) [ "$(id -u)" = 0 ] || fail "the stage cluster needs root" "run as root, or: sh tests/run.sh quick" ;;
+    -h | --help) show_help tests/run.sh ;;
+    *) usage_error tests/run.sh "unknown stage $stage" ;;
+    esac
+done
 
-# joined by &&: a function called in a condition does not stop at the first failure
-lint() {
+seed=${SEED:-1}
+# one target directory and one profile for the wheel, the tests and clippy
+export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
+cores=$(nproc)
+[ "$cores" -le 8 ] || cores=8
+CRATES='--workspace --exclude knarr-py --exclude knarr-sim'
+
+use_rust() {
+    build_packages
+    need_rust
+}
+use_python() {
+    use_rust
+    build
+    .venv/bin/pip install --disable-pip-version-check -q -r tests/requirements.txt
+    . .venv/bin/activate
+}
+# Kubernetes' Go modules have golden objects, and the sources that the generated tables are compared with.
+use_go() {
+    go=$(sh tests/go.sh 2>/dev/null) || { build && go=$(sh tests/go.sh); } # without Go, it is installed into .venv
+    PATH=$PATH:$(dirname "$go")
+    for module in k8s.io/api@v0.34.2 k8s.io/apimachinery@v0.34.2; do "$go" mod download "$module"; done
+}
+use_etcd() {
+    ETCD=$(sh tests/etcd.sh)
+    export ETCD
+}
+
+# The limits only end what hangs. pytest then prints a traceback, and cargo has named the test.
+cargo_test() { timeout --foreground 3600 cargo test --release --locked -q "$@"; }
+pytest() { python -m pytest --timeout=900 --hypothesis-seed="$seed" "$@"; }
+
+# A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
+
+prepare_lint() {
+    use_python
+    use_go
+}
+run_lint() {
     cargo fmt --all --check &&
-        cargo clippy --release --locked --workspace --all-targets -q -- -D warnings &&
         ruff check -q . &&
         ruff format -q --check . &&
         mypy -p knarr -p tools &&
         lint-imports &&
-        python -m tools generate --check
-}
-rust_once() { cargo test --release --locked --workspace --exclude knarr-py --exclude knarr-sim -q; }
-rust() { rust_once || { say "once more:" && rust_once; }; }
-sim() { cargo test --release --locked -p knarr-sim -q; }
-python_() { steady tests/unit tests/tidy -n 2; }
-cluster() {
-    sh tests/kube-scheduler.sh >/dev/null && # once, before tests that measure time
-        steady tests/suites tests/api tests/clients tests/cluster -n 2 --dist loadfile --durations=15 &&
-        steady tests/gates &&
-        python -m pytest tests/chaos -n 2 --dist loadfile --durations=5
-}
-# Many tests wait for real programs and sockets, which are late where the machine is busy. What failed runs once more;
-# what passes then is listed above as failed once, and wants mending all the same. Chaos and simulation get no second run.
-steady() {
-    code=0
-    python -m pytest "$@" || code=$?
-    [ "$code" = 1 ] || return "$code"
-    say "once more, what failed:"
-    python -m pytest --last-failed --last-failed-no-failures none -v "$@"
+        python -m tools generate --check &&
+        cargo clippy --release --locked --workspace --all-targets -q -- -D warnings
 }
 
+prepare_rust() {
+    use_rust
+    use_go
+    use_etcd
+    install_packages strace=strace kill=procps
+    cargo_test $CRATES --no-run
+}
+run_rust() { cargo_test $CRATES --no-fail-fast; }
+
+prepare_sim() {
+    use_rust
+    cargo_test -p knarr-sim --no-run
+}
+run_sim() { cargo_test -p knarr-sim; }
+
+prepare_python() {
+    use_python
+    use_go
+    # Without root, the tests that need these are skipped.
+    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount systemd-analyze=systemd
+}
+run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" --dist loadfile; }
+
+prepare_cluster() {
+    node_packages
+    docker_packages
+    install_packages curl=curl systemd-analyze=systemd faketime=faketime strace=strace
+    use_python
+    use_etcd
+    KUBECTL=$(sh tests/kubectl.sh)
+    KUBE_SCHEDULER=$(sh tests/kube-scheduler.sh)
+    export KUBECTL KUBE_SCHEDULER
+}
+# These tests mostly wait for other processes.
+run_cluster() {
+    pytest tests --ignore tests/unit --ignore tests/tidy -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
+        --no-loadscope-reorder --durations=10
+}
+
+prepare_quick() {
+    prepare_python
+    cargo_test $CRATES --lib --no-run
+}
+run_quick() { run_lint && cargo_test $CRATES --lib && run_python; }
+
+start=$(date +%s)
+testing=0
 failed=
-for stage in ${*:-lint rust sim python cluster}; do
-    case $stage in lint|rust|sim|cluster) run=$stage ;; python) run=python_ ;; *) fail "no stage $stage" "lint, rust, sim, python, cluster" ;; esac
+for stage in $stages; do
     say "stage $stage"
+    "prepare_$stage"
     begin=$(date +%s)
-    if $run; then result=passed; else result=FAILED; failed="$failed $stage"; fi
-    say "stage $stage $result in $(($(date +%s) - begin)) s"
+    if "run_$stage"; then result=passed; else result=FAILED failed="$failed $stage"; fi
+    seconds=$(($(date +%s) - begin))
+    testing=$((testing + seconds))
+    say "stage $stage $result in $seconds s"
     [ -z "$failed" ] || [ -n "${KEEP_GOING:-}" ] || break
 done
-say "all in $(($(date +%s) - start)) s"
-[ -z "$failed" ] || fail "failed:$failed"
+say "$testing s of tests, $(($(date +%s) - start - testing)) s to install and build"
+[ -z "$failed" ] || fail "failed:$failed" "SEED=$seed repeats the same cases of property tests"

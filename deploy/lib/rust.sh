@@ -2,8 +2,22 @@
 
 RUST_MINIMUM=1.95
 
+# rustup would install the toolchain that rust-toolchain.toml names. If the user lacks it, try their default one.
+select_installed_toolchain() {
+    [ -z "${RUSTUP_TOOLCHAIN:-}" ] && [ -e rust-toolchain.toml ] && command -v rustup >/dev/null 2>&1 || return 0
+    pinned=$(sed -n 's/^channel = "\(.*\)"$/\1/p' rust-toolchain.toml)
+    # Outside the project, because older versions of rustup install it on any command.
+    case $(cd / && rustup toolchain list 2>/dev/null) in
+    *"$pinned"-*) ;;
+    *)
+        default=$(cd / && rustup default 2>/dev/null | cut -d' ' -f1)
+        [ -n "$default" ] && export RUSTUP_TOOLCHAIN="$default"
+        ;;
+    esac
+}
+
 rust_is_usable() {
-    command -v cargo >/dev/null 2>&1 || return 1
+    command -v cargo >/dev/null 2>&1 && select_installed_toolchain || return 1
     have=$(rustc --version 2>/dev/null | cut -d' ' -f2)
     [ "$(printf '%s\n%s\n' "$RUST_MINIMUM" "$have" | sort -V | head -n1)" = "$RUST_MINIMUM" ]
 }

@@ -1,4 +1,4 @@
-"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kubectl 1.33 and kube-apiserver
+"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kubectl and kube-apiserver
 1.34. Method: a cluster with one hollow node. The recording used one too, a hollow knarr agent in the Kubernetes
 cluster. Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
 test_own_kubectl.py plays them."""

@@ -124,6 +124,15 @@ def test_rust_from_the_users_own_folder_is_found(bare: Path) -> None:
     assert library(bare, "need_rust; rustc") == Done(0, "rustc 1.96.0\n", "")
 
 
+@pytest.mark.parametrize(("installed", "selected"), [("1.95.0-host", "pinned"), ("beta-host", "stable-host")])
+def test_the_pinned_toolchain_is_used_only_if_it_is_installed(bare: Path, installed: str, selected: str) -> None:
+    (bare / "rust-toolchain.toml").write_text('[toolchain]\nchannel = "1.95.0"\n')
+    program(bare, "rustup", f'echo "stable-host (default)"; [ "$1" = default ] || echo {installed}')
+    for name in ("cargo", "rustc"):
+        program(bare, name, "echo rustc 1.96.0")
+    assert library(bare, 'need_rust; echo "${RUSTUP_TOOLCHAIN:-pinned}"') == Done(0, f"{selected}\n", "")
+
+
 @pytest.mark.parametrize(
     ("version", "used"), [("", "1.95.7"), ("1.94.9", "1.95.7"), ("1.9.0", "1.95.7"), ("1.95.0",) * 2, ("1.100.0",) * 2]
 )
