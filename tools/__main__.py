@@ -16,7 +16,8 @@ GENERATORS = {
     "kinds": ("tools.gen_kinds", "the built-in kinds' documents, for the Rust tests that judge them"),
     "roles": ("tools.gen_roles", "the controllers' roles, from what they declare to write"),
     "types": ("tools.gen_types", "the fields of every stable kind, for editors and type checkers"),
-    "endpoints": ("tools.gen_endpoints", "docs/endpoints.md: which language answers what"),
+    "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
+    "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
     "scale": ("tools.gen_scale", "docs/scale.svg: the plot of what was measured, from bench/scale/results.json"),
 }
 """Target to the module with `run(check) -> exit code`, and a description of its output."""

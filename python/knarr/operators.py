@@ -2,7 +2,7 @@
 
 A controller declares the kinds and fields that it reads, and what it writes. `reconcile(views, key, now)` is a pure
 function that returns a Plan. The watches, the keys that a change affects, and the ClusterRole are derived from the
-declaration. docs/python.md has an example.
+declaration. docs/operators.md has an example.
 """
 
 from __future__ import annotations

@@ -17,6 +17,7 @@ LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 # a path in backticks that starts at the root of the repository
 TREE_PATH = re.compile(r"`((?:bench|deploy|docs|proto|python|rust|tests|tools)/[\w./-]*[\w/])`")
 DECISIONS = ROOT / "docs" / "decisions"
+REFERENCE = ROOT / "docs" / "reference"
 
 
 def anchors(text: str) -> set[str]:
@@ -58,30 +59,54 @@ def test_decisions_are_numbered_without_gaps_and_say_what_was_decided() -> None:
 
 
 def test_the_readme_begins_with_the_two_commands() -> None:
-    lines = [line.split("#")[0].strip() for line in (ROOT / "README.md").read_text().splitlines()[1:5]]
-    assert [line for line in lines if line] == ["sh deploy/up.sh", "sh tests/run.sh"]
+    lines = [line.split("#")[0].strip() for line in (ROOT / "README.md").read_text().splitlines()[:10]]
+    assert [line for line in lines if line.startswith("sh ")] == ["sh deploy/up.sh", "sh tests/run.sh"]
 
 
-def test_the_readme_names_every_verb_and_every_flag_is_documented() -> None:
-    from knarr.cli.root import Verbs
+def test_every_page_is_in_the_table_of_the_readme() -> None:
+    table = (ROOT / "README.md").read_text().partition("\n## Documentation\n")[2]
+    pages = {name for name in DOCUMENTS if name != "README.md" and not name.startswith("docs/decisions/")}
+    assert not (pages | {"docs/decisions"}) - set(LINK.findall(table))
 
-    text = (ROOT / "README.md").read_text()
-    flags = text + (ROOT / "docs" / "configuration.md").read_text()
-    context = click.Context(click.Group())
-    for verb in Verbs().list_commands(context):
-        assert f"`knarr {verb}`" in text, f"README.md does not name `knarr {verb}`"
+
+def test_pages_that_the_code_names_exist() -> None:
+    """Hints and comments send their readers to the manual."""
+    search = ["git", "grep", "-IoE", r"(^|[ (`\"])docs/[a-z0-9/-]+\.md", "--", ":!proto", ":!*.json"]
+    matches = subprocess.run(search, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
+    pages = {match[match.rindex("docs/") :] for match in matches}
+    assert pages - {"docs/hosts.md"} <= set(DOCUMENTS)  # that page is containerd's
+
+
+def test_the_reference_names_every_command_and_flag() -> None:
+    from knarr.cli.main import verb_names
+    from knarr.kubectl.main import names
+
+    own, kubectl = (REFERENCE / "commands.md").read_text(), (REFERENCE / "kubectl.md").read_text()
+    assert not [name for name in names() if f"\n## knarr {name}" not in kubectl]
+    for verb in verb_names():
+        assert f"\n## knarr {verb}" in own
         command = importlib.import_module(f"knarr.cli.verbs.{verb}").command
-        for option in command.params:
-            assert any(flag in flags for flag in option.opts), f"{option.opts[-1]} of {verb} is not documented"
+        for each in command.commands.values() if isinstance(command, click.Group) else [command]:
+            flags = [option.opts[-1] for option in each.params if isinstance(option, click.Option)]
+            assert not [flag for flag in flags if not re.search(rf"{flag}[ `]", own)], verb
 
 
-def test_the_readme_names_every_kind() -> None:
+def test_the_reference_names_every_kind() -> None:
     from knarr.api import all_kinds
 
-    text = (ROOT / "README.md").read_text()
-    kinds = text[text.index("**Kinds**") : text.index("\n", text.index("**Kinds**"))]
-    missing = sorted({kind.kind for kind in all_kinds() if not re.search(rf"\b{kind.kind}\b", kinds)})
-    assert not missing
+    text = (REFERENCE / "kinds.md").read_text()
+    assert not [kind.kind for kind in all_kinds() if f"\n| {kind.kind} |" not in text]
+
+
+def test_the_reference_names_the_endpoints_of_a_node() -> None:
+    text = (REFERENCE / "endpoints.md").read_text()
+    paths = [
+        "/metrics/cadvisor",
+        "/metrics/probes",
+        "/images/{digest}",
+        "/attach/{namespace}/{pod}[/{uid}]/{container}",
+    ]
+    assert not [path for path in paths if f"| `{path}` |" not in text]
 
 
 def test_the_development_document_names_every_generator() -> None:

@@ -61,7 +61,7 @@ def read(path: Path) -> dict[str, Registry]:
 
     if not path.exists():
         return {}
-    hint = "docs/runtimes.md describes it"
+    hint = "docs/images.md describes it"
     try:
         documents = yaml_load_all(path.read_text())
     except (OSError, ValueError) as error:

@@ -61,7 +61,7 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
         finally:
             store.close()
     except OSError as cause:
-        raise Refusal(str(cause), "nothing has changed here; see docs/operations.md") from None
+        raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
     put_aside(config)
     write_private(moved.paths.external, b"")
     moved.save()

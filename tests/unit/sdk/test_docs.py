@@ -1,4 +1,4 @@
-"""Goal: the examples in docs/python.md, docs/scheduling.md and the README work. Method: each one runs unchanged, in a
+"""Goal: the Python examples of the manual and the README work. Method: each one runs unchanged, in a
 folder with the files and against a cluster with the objects that they use."""
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster
 
 ROOT = Path(__file__).parents[3]
+PAGES = ("docs/python.md", "docs/test-clusters.md", "docs/operators.md", "docs/scheduler-library.md", "README.md")
 CONTAINER = {"name": "c", "image": "web:1"}
 TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [CONTAINER]}}
 WEB = {
@@ -38,7 +39,7 @@ WEB = {
 def examples() -> list[Any]:
     """Each example. An example below the operator's continues it."""
     found = []
-    for name in ("docs/python.md", "docs/scheduling.md", "README.md"):
+    for name in PAGES:
         text, operator = (ROOT / name).read_text(), ""
         for match in re.finditer(r"^```python\n(.*?)^```", text, re.M | re.S):
             line = text[: match.start()].count("\n") + 1
