@@ -30,8 +30,9 @@ class Store:
 
         member: how it takes part in a group of several members; None if it cannot. name: the node's name; address: the
         IP:PORT that it listens on and where the others reach it; tls: the files (ca, certificate, key), or None for no
-        encryption; invitation: the result of `add_member` for this host; None for the first member and for an existing
-        one. level: the feature level to use, for tests of upgrades.
+        encryption; legacy_tls (optional): such files for members that have none of `tls` yet, used while the
+        certificate exists; invitation: the result of `add_member` for this host; None for the first member and for an
+        existing one. level: the feature level to use, for tests of upgrades.
 
         A single member leads when this returns. One of several may have to wait for the others (`standing`). Raises
         OSError with one line if another process uses the store, or if it is damaged; the line names the file and
@@ -63,7 +64,8 @@ class Store:
         for an embedded store."""
 
     def standing(self) -> dict[str, Any]:
-        """The state of this member: member, term, leader (an id or None), leads, serves, alone, removed."""
+        """The state of this member: member, term, leader (an id or None), leads, serves, alone, removed, level (the
+        feature level that all members have agreed on)."""
 
     def members(self) -> tuple[str, list[dict[str, Any]]]:
         """The cluster's id and its members: id, name, address, voter, leads, heard (whether it responded lately;

@@ -378,7 +378,7 @@ fn start_members(
         address: member.address.to_string(),
         level,
         membership: parking_lot::RwLock::new(replica.membership().clone()),
-        tls: member.tls.clone(),
+        credentials: members::Credentials { current: member.tls.clone(), legacy: member.legacy_tls.clone() },
         disk: shared.disk.clone(),
         inbox: Arc::new(move |input| {
             if let Some(shared) = inbox.upgrade() {

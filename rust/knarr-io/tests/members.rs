@@ -37,7 +37,13 @@ impl Group {
     }
 
     fn options(&self, at: usize, invitation: Option<Identity>) -> Options {
-        let member = members::Options { name: format!("m{at}"), address: self.addresses[at], tls: None, invitation };
+        let member = members::Options {
+            name: format!("m{at}"),
+            address: self.addresses[at],
+            tls: None,
+            legacy_tls: None,
+            invitation,
+        };
         Options {
             segment_bytes: 256 << 10,
             snapshot_log_bytes_min: 512 << 10,

@@ -70,12 +70,16 @@ fn member_of(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
     };
     let address: String = item("address")?.extract()?;
     let tls: Option<(PathBuf, PathBuf, PathBuf)> = item("tls")?.extract()?;
+    let legacy_tls: Option<(PathBuf, PathBuf, PathBuf)> =
+        member.get_item("legacy_tls")?.map(|files| files.extract()).transpose()?.flatten();
+    let files = |(ca, certificate, key)| TlsFiles { ca, certificate, key };
     let invitation: Option<Vec<u8>> = item("invitation")?.extract()?;
     let wrong = |error: &dyn std::fmt::Display| PyValueError::new_err(error.to_string());
     Ok(members::Options {
         name: item("name")?.extract()?,
         address: address.parse().map_err(|error| wrong(&format_args!("{address}: {error}")))?,
-        tls: tls.map(|(ca, certificate, key)| TlsFiles { ca, certificate, key }),
+        tls: tls.map(files),
+        legacy_tls: legacy_tls.map(files),
         invitation: invitation.map(|bytes| Identity::decode(&bytes)).transpose().map_err(|error| wrong(&error))?,
     })
 }
@@ -85,7 +89,7 @@ impl Store {
     /// Opens or creates the store in directory `path`.
     ///
     /// fsync False: acknowledge before data is durable. member: the settings for a group of several (name, address,
-    /// tls, invitation). level: the feature level to use, for tests of upgrades. Raises OSError with one line: it is in
+    /// tls, legacy_tls, invitation). level: the feature level to use, for tests of upgrades. Raises OSError with one line: it is in
     /// use by another process, or damaged, with file and offset.
     #[staticmethod]
     #[pyo3(signature = (path, fsync = true, member = None, level = None))]
@@ -172,7 +176,7 @@ impl Store {
         });
     }
 
-    /// The state of this member: member, term, leader (or None), leads, serves, alone, removed.
+    /// The state of this member: member, term, leader (or None), leads, serves, alone, removed, level.
     fn standing<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let store = self.inner();
         let (standing, removed) = py.detach(|| {
@@ -187,6 +191,7 @@ impl Store {
         dict.set_item("serves", standing.serves)?;
         dict.set_item("alone", standing.alone)?;
         dict.set_item("removed", removed)?;
+        dict.set_item("level", standing.level)?;
         Ok(dict)
     }
 

@@ -22,4 +22,5 @@ pub use replica::{Fatal, MemberStatus, OpenError, Options, Output, Replica};
 /// | 2     | [`knarr_store::LEVEL_UNCHANGED`]: comparisons of a range; [`knarr_store::LEVEL_COUNTERS`]: counters |
 /// | 3     | [`knarr_store::LEVEL_VERSIONS`]: stored objects say the version of their kind                    |
 /// | 4     | [`knarr_store::LEVEL_PACKED`]: snapshots contain old versions as they are packed in memory       |
-pub const LEVEL: u32 = 4;
+/// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port     |
+pub const LEVEL: u32 = 5;

@@ -13,7 +13,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::frame::{self, Stream};
-use super::{Context, Input, tls};
+use super::tls::Connection;
+use super::{Context, Input};
 
 /// The timeout for establishing a connection, including the certificates' check.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,18 +23,21 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Bytes of a snapshot file per message.
 const PIECE_BYTES: usize = 1 << 20;
 
-async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result<Box<dyn Stream>> {
-    let open = async {
+async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result<Connection> {
+    let connect = || async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         super::notice_silence(&stream)?;
-        let mut stream = tls::connect(context.tls.as_ref(), address, stream).await?;
+        Ok(stream)
+    };
+    let open = async {
+        let Connection { mut stream, trust } = context.credentials.connect(address, connect).await?;
         let cluster = context.membership.read().cluster;
         let (from, address) = (context.member.0, context.address.clone());
         let hello = Hello { cluster, from, to: to.0, level: context.level, address };
         frame::write(&mut stream, frame::HELLO, &hello.encode_to_vec()).await?;
         stream.flush().await?;
-        Ok(stream)
+        Ok(Connection { stream, trust })
     };
     timeout(DIAL_TIMEOUT, open).await?
 }
@@ -43,11 +47,12 @@ pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut mes
     let mut pause = PAUSE_MIN;
     loop {
         match dial(&context, to, &address).await {
-            Ok(stream) => {
+            Ok(Connection { stream, trust }) => {
                 pause = PAUSE_MIN;
                 let (reader, writer) = tokio::io::split(stream);
+                let speaking = trust.limit(async { Ok(speak(writer, &mut messages).await) });
                 tokio::select! {
-                    ended = speak(writer, &mut messages) => if ended { return },
+                    ended = speaking => if matches!(ended, Ok(true)) { return },
                     () = listen(&context, reader) => {}
                 }
             }
@@ -91,18 +96,14 @@ async fn listen(context: &Context, mut reader: impl AsyncRead + Unpin) {
 
 /// Sends a snapshot file in pieces, over a separate connection, then the message that offers it.
 pub async fn carry_file(context: Arc<Context>, to: MemberId, address: String, message: Vec<u8>, file: Box<dyn File>) {
-    let whole = send_file(&context, to, &address, &message, file).await.is_ok();
+    let whole = match dial(&context, to, &address).await {
+        Ok(Connection { stream, trust }) => trust.limit(send_file(stream, &message, file)).await.is_ok(),
+        Err(_) => false,
+    };
     (context.inbox)(Input::Sent(to, whole));
 }
 
-async fn send_file(
-    context: &Context,
-    to: MemberId,
-    address: &str,
-    message: &[u8],
-    mut file: Box<dyn File>,
-) -> std::io::Result<()> {
-    let mut stream = dial(context, to, address).await?;
+async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {
     let mut offset = 0;
     loop {
         // Read the disk in another thread, because messages to other members share this one.

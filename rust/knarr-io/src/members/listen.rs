@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::frame::{self, Stream};
-use super::{Context, Input, tls};
+use super::tls::Connection;
+use super::{Context, Input};
 
 /// The timeout for a caller to identify itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,10 +44,10 @@ async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
     let _ = stream.set_nodelay(true).and_then(|()| super::notice_silence(&stream));
     let greeted = timeout(HELLO_TIMEOUT, greet(&context, stream)).await;
     // An unknown caller, or a member that was refused and told why.
-    let Ok(Ok((stream, from))) = greeted else { return };
+    let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
     *open.lock().entry(from).or_default() += 1;
     // However the connection ends, it is no longer counted.
-    let _ = hear(&context, stream).await;
+    let _ = trust.limit(hear(&context, stream)).await;
     let last = {
         let mut open = open.lock();
         let count = open.entry(from).or_default();
@@ -59,8 +60,8 @@ async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
 }
 
 /// Checks who calls.
-async fn greet(context: &Context, stream: TcpStream) -> std::io::Result<(Box<dyn Stream>, MemberId)> {
-    let mut stream = tls::accept(context.tls.as_ref(), stream).await?;
+async fn greet(context: &Context, stream: TcpStream) -> std::io::Result<(Connection, MemberId)> {
+    let Connection { mut stream, trust } = context.credentials.accept(stream).await?;
     let (kind, body) = frame::read(&mut stream).await?;
     let hello = Hello::decode(body).map_err(std::io::Error::other)?;
     if kind != frame::HELLO {
@@ -83,7 +84,7 @@ async fn greet(context: &Context, stream: TcpStream) -> std::io::Result<(Box<dyn
         return Err(std::io::ErrorKind::PermissionDenied.into());
     }
     (context.inbox)(Input::Called { by: from, level: hello.level, address: hello.address });
-    Ok((stream, from))
+    Ok((Connection { stream, trust }, from))
 }
 
 async fn hear(context: &Context, mut stream: Box<dyn Stream>) -> std::io::Result<()> {

@@ -26,6 +26,7 @@ use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use tls::Credentials;
 pub use tls::{TlsError, TlsFiles};
 
 /// How many messages to one member may wait for its connection; further ones are dropped.
@@ -54,6 +55,8 @@ pub struct Options {
     pub address: SocketAddr,
     /// The certificates of the cluster's members; None: no encryption, for a trusted network.
     pub tls: Option<TlsFiles>,
+    /// A certificate and CA for members that have none of `tls` yet. They are used while that certificate's file exists.
+    pub legacy_tls: Option<TlsFiles>,
     /// The member's identity, as given by a member of the group that it joins; None creates a new group.
     pub invitation: Option<Identity>,
 }
@@ -89,7 +92,7 @@ pub(crate) struct Context {
     pub address: String,
     pub level: u32,
     pub membership: RwLock<Membership>,
-    pub tls: Option<TlsFiles>,
+    pub credentials: Credentials,
     pub disk: Arc<dyn knarr_base::Disk>,
     pub inbox: Inbox,
 }

@@ -1,23 +1,32 @@
 //! Mutual TLS between members. The certificate files are read for each connection, so renewed certificates apply at
 //! once; connections are rare.
+//!
+//! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. It and its
+//! CA count only while its file exists: deleting the file also closes the connections that were made with it
+//! (docs/decisions/0023-raft-ca.md).
 
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{Acceptor, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 use super::frame::Stream;
 
 /// The organization in a member's certificate; nodes and users never get one with it.
 const MEMBERS: &str = "knarr:masters";
+/// A caller offers this protocol (ALPN) to ask for the current certificate. Members of feature level 4 offer none.
+const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
+/// How often a connection that was made with a legacy certificate checks that the file still exists.
+const LEGACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// PEM files: the cluster's CA, this member's certificate and its key.
+/// PEM files: the members' CA, this member's certificate and its key.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
     pub ca: PathBuf,
@@ -71,16 +80,16 @@ impl TlsFiles {
         self.client().and(self.server()).map(|_| ())
     }
 
-    fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
+    fn client(&self) -> Result<ClientConfig, TlsError> {
         let Loaded { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(wrong)?;
-        Ok(Arc::new(config.with_root_certificates(roots).with_client_auth_cert(chain, key).map_err(wrong)?))
+        config.with_root_certificates(roots).with_client_auth_cert(chain, key).map_err(wrong)
     }
 
-    fn server(&self) -> Result<Arc<ServerConfig>, TlsError> {
+    fn server(&self) -> Result<ServerConfig, TlsError> {
         let Loaded { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -89,7 +98,7 @@ impl TlsFiles {
             .map_err(|error| TlsError(error.to_string()))?;
         let config =
             ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(wrong)?;
-        Ok(Arc::new(config.with_client_cert_verifier(verifier).with_single_cert(chain, key).map_err(wrong)?))
+        config.with_client_cert_verifier(verifier).with_single_cert(chain, key).map_err(wrong)
     }
 }
 
@@ -102,20 +111,95 @@ fn require_member(chain: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> 
     if organizations.any(|name| name.as_str().is_ok_and(|name| name == MEMBERS)) { Ok(()) } else { Err(refused()) }
 }
 
-/// The client side of a new connection to `address`.
-pub async fn connect(files: Option<&TlsFiles>, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
-    let Some(files) = files else { return Ok(Box::new(stream)) };
+/// An established connection.
+pub struct Connection {
+    pub stream: Box<dyn Stream>,
+    pub trust: Trust,
+}
+
+/// How long the peer of a connection is trusted.
+pub enum Trust {
+    Permanent,
+    /// While this legacy certificate exists.
+    Legacy(PathBuf),
+}
+
+impl Trust {
+    /// Runs `work`, and ends it with an error when the peer is no longer trusted.
+    pub async fn limit<T>(&self, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
+        let Self::Legacy(certificate) = self else { return work.await };
+        let retired = async {
+            while certificate.exists() {
+                tokio::time::sleep(LEGACY_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            result = work => result,
+            () = retired => Err(TlsError("the legacy CA is no longer trusted".to_owned()).into()),
+        }
+    }
+}
+
+/// The certificates with which this member connects and accepts.
+pub struct Credentials {
+    /// None: no encryption.
+    pub current: Option<TlsFiles>,
+    pub legacy: Option<TlsFiles>,
+}
+
+impl Credentials {
+    fn legacy(&self) -> Option<&TlsFiles> {
+        self.legacy.as_ref().filter(|files| files.certificate.exists())
+    }
+
+    /// The client side of a new connection to `address`. `open` makes the TCP connection; it is called again if the
+    /// peer has only a legacy certificate.
+    pub async fn connect<F>(&self, address: &str, open: impl Fn() -> F) -> std::io::Result<Connection>
+    where
+        F: Future<Output = std::io::Result<TcpStream>>,
+    {
+        let stream = open().await?;
+        let Some(current) = &self.current else {
+            return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
+        };
+        let mut config = current.client()?;
+        config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
+        let error = match connect_with(config, address, stream).await {
+            Ok(stream) => return Ok(Connection { stream, trust: Trust::Permanent }),
+            Err(error) => error,
+        };
+        let Some(legacy) = self.legacy().filter(|_| is_untrusted(&error)) else { return Err(error) };
+        let stream = connect_with(legacy.client()?, address, open().await?).await?;
+        Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
+    }
+
+    /// The server side.
+    pub async fn accept(&self, stream: TcpStream) -> std::io::Result<Connection> {
+        let Some(current) = &self.current else {
+            return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
+        };
+        let handshake = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let has_current =
+            handshake.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == CURRENT_PROTOCOL));
+        let (files, trust) = match self.legacy().filter(|_| !has_current) {
+            Some(legacy) => (legacy, Trust::Legacy(legacy.certificate.clone())),
+            None => (current, Trust::Permanent),
+        };
+        let stream = handshake.into_stream(Arc::new(files.server()?)).await?;
+        require_member(stream.get_ref().1.peer_certificates())?;
+        Ok(Connection { stream: Box::new(stream), trust })
+    }
+}
+
+async fn connect_with(config: ClientConfig, address: &str, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(|error| TlsError(error.to_string()))?;
-    let stream = TlsConnector::from(files.client()?).connect(name, stream).await?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     require_member(stream.get_ref().1.peer_certificates())?;
     Ok(Box::new(stream))
 }
 
-/// The server side.
-pub async fn accept(files: Option<&TlsFiles>, stream: TcpStream) -> std::io::Result<Box<dyn Stream>> {
-    let Some(files) = files else { return Ok(Box::new(stream)) };
-    let stream = TlsAcceptor::from(files.server()?).accept(stream).await?;
-    require_member(stream.get_ref().1.peer_certificates())?;
-    Ok(Box::new(stream))
+/// Whether a handshake failed because of the peer's certificate.
+fn is_untrusted(error: &std::io::Error) -> bool {
+    matches!(error.get_ref().and_then(|cause| cause.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
 }
