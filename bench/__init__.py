@@ -1,3 +1,2 @@
-"""Benchmarks of a running knarr, compared with Kubernetes if that is available. `python -m tools bench` runs them,
-and some tests use the same code. It accesses servers only by address and process id. knarr itself does not import
-it, and it needs no other packages."""
+"""Benchmarks of knarr, compared with Kubernetes where that is possible. knarr itself does not import this package, and
+some tests use its servers and clients. Start reading at main.py."""

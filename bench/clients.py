@@ -1,21 +1,23 @@
 """Measures gets by one Python program, 64 at a time, with different client libraries.
 
 `python -m bench.clients NAME KUBECONFIG [COUNT]` prints the rate of one client. Each client is a function, so that a
-process imports only one library. The environment variable CLIENTS names a Python with `kubernetes`, `kr8s` and
-`lightkube` installed.
+process imports only one library. The other libraries are installed in .cache/clients.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 import subprocess
 import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
+
+from bench.programs import ROOT
+from bench.results import Figure
+from bench.sides import Knarr
 
 GETS = 10_000
 # fewer are enough for the other clients, and kr8s takes minutes for 10,000
@@ -82,29 +84,31 @@ CLIENTS: dict[str, Callable[[str, int], Coroutine[Any, Any, float]]] = {
 }
 
 
-def gets_per_second(kubeconfig: Path, count: int = GETS) -> dict[str, float]:
-    """Each client's rate, one client after the other. Without CLIENTS, only knarr's own."""
+def python_with_other_clients() -> Path:
+    environment = ROOT / ".cache" / "clients"
+    python = environment / "bin" / "python"
+    if not python.exists():
+        subprocess.run([sys.executable, "-m", "venv", environment], check=True)
+    others = [name for name in CLIENTS if name != "knarr"]
+    subprocess.run([python, "-m", "pip", "install", "--disable-pip-version-check", "-q", *others], check=True)
+    return python
+
+
+def measure(directory: Path) -> list[Figure]:
     from knarr import Client
 
+    others = python_with_other_clients()
     container = {"name": "c", "image": "knarr.dev/busybox:1"}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME}, "spec": {"containers": [container]}}
-    with Client.sync(kubeconfig) as client:
-        client.apply(pod)
-    others, rates = os.environ.get("CLIENTS"), {}
-    for name in CLIENTS:
-        python = sys.executable if name == "knarr" else others
-        if python:
-            command = [
-                python,
-                "-m",
-                "bench.clients",
-                name,
-                str(kubeconfig),
-                str(count if name == "knarr" else GETS_OF_OTHERS),
-            ]
-            done = subprocess.run(command, capture_output=True, text=True, check=True)
-            rates[name] = json.loads(done.stdout)
-    return rates
+    rates = {}
+    with Knarr(directory / "data").running() as side:
+        with Client.sync(side.kubeconfig) as client:
+            client.apply(pod)
+        for name in CLIENTS:
+            python, count = (Path(sys.executable), GETS) if name == "knarr" else (others, GETS_OF_OTHERS)
+            command = [str(python), "-m", "bench.clients", name, str(side.kubeconfig), str(count)]
+            rates[name] = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
+    return [Figure(f"get a pod, {AT_ONCE} at a time", "requests/s", rates)]
 
 
 def main(name: str, kubeconfig: str, count: str = str(GETS)) -> None:

@@ -6,7 +6,7 @@ usage: python -m bench.composed DATA_DIR ADDRESS PORT
     add FILE     serve the kind that this Python file declares as KIND
     remove G V P stop serving the kind of this group, version and plural
     hook         add a Python hook to Pod that checks each new one
-    hold N       hold the GIL for N seconds, in a thread
+    hold         hold the GIL, in a thread, until the next line
     rows         print how often the hook was called
     quit
 
@@ -84,9 +84,8 @@ def run(server: ApiServer, command: str, argument: str) -> str:
         server.add_kinds(dataclasses.replace(pod, hooks={"validateCreate": judge}))
         return "hooked"
     if command == "hold":
-        # PyDLL calls without leaving the GIL: no other thread runs Python meanwhile, this one's loop neither
-        holder = threading.Thread(target=ctypes.PyDLL(None).sleep, args=(int(argument),))
-        print("holding", flush=True)
+        # PyDLL calls without releasing the GIL. The shell writes the line, so the GIL is held when it arrives.
+        holder = threading.Thread(target=ctypes.PyDLL(None).system, args=(b"echo holding; read line",))
         holder.start()
         holder.join()
         return "released"

@@ -6,19 +6,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC, datetime
 from pathlib import Path
 
 from bench import objects, processes
 from bench.http2 import Connection, Request
+from bench.results import Figure
 from bench.servers import Composed, Floor
 
 ROUNDS = 3
 CREATES = 2000
 IN_FLIGHT = 32
 LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{objects.NAMESPACE}/leases"
-# other load on the machine can spoil all rounds of one attempt
-ATTEMPTS_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -29,9 +27,15 @@ class Cost:
     plain_us: float
     hooked_us: float
 
-    @property
-    def times(self) -> float:
-        return self.hooked_us / self.floor_us
+
+def measure(directory: Path) -> list[Figure]:
+    cost, (floor_us, renewal_us) = hook_cost(directory), renewal_cost(directory)
+    rows = (
+        ("create a pod", cost.plain_us, cost.floor_us),
+        ("create a pod, with a Python hook", cost.hooked_us, cost.floor_us),
+        ("renew a Lease", renewal_us, floor_us),
+    )
+    return [Figure(label, "us", {"knarr": us, "baseline": base, "ratio": us / base}) for label, us, base in rows]
 
 
 def hook_cost(folder: Path) -> Cost:
@@ -45,13 +49,11 @@ def hook_cost(folder: Path) -> Cost:
         assert hooked.ask("hook") == "hooked"
         clients = {"floor": floor.connect(), "plain": plain.connect(), "hooked": hooked.connect()}
         for name in ("plain", "hooked"):
-            for each in (objects.create_namespace(), objects.service_account()):
-                code, body = clients[name].request(each.method, each.path, each.body)
-                assert code == 201, body
+            objects.prepare_namespace(clients[name])
         pids = {"floor": floor.pid, "plain": plain.pid, "hooked": hooked.pid}
         for turn in range(ROUNDS + 1):
             for name, client in clients.items():
-                cost = measure(client, pids[name], f"t{turn}")
+                cost = create_cost(client, pids[name], f"t{turn}")
                 if turn:  # the first warms up
                     least[name] = min(least.get(name, cost), cost)
         made = int(hooked.ask("rows"))
@@ -61,7 +63,7 @@ def hook_cost(folder: Path) -> Cost:
     return Cost(least["floor"], least["plain"], least["hooked"])
 
 
-def measure(client: Connection, pid: int, prefix: str) -> float:
+def create_cost(client: Connection, pid: int, prefix: str) -> float:
     return cpu_of_each(client, pid, [objects.create_pod(number, prefix) for number in range(CREATES)])
 
 
@@ -81,7 +83,7 @@ def renewal_cost(folder: Path) -> tuple[float, float]:
         code, body = client.request("POST", "/api/v1/namespaces", objects.create_namespace().body)
         assert code == 201, body
         for number in range(CREATES):
-            code, body = client.request("POST", LEASES, json.dumps(objects.lease(f"l{number}", now())).encode())
+            code, body = client.request("POST", LEASES, json.dumps(objects.lease(f"l{number}", objects.now())).encode())
             assert code == 201, body
         for turn in range(ROUNDS + 2):
             fixed = cpu_of_each(other, floor.pid, [objects.create_pod(number, "floor") for number in range(CREATES)])
@@ -99,9 +101,5 @@ def renewals(client: Connection) -> Iterator[Request]:
     assert code == 200, body
     for lease in json.loads(body)["items"]:
         lease |= {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
-        lease["spec"]["renewTime"] = now()
+        lease["spec"]["renewTime"] = objects.now()
         yield Request("PUT", f"{LEASES}/{lease['metadata']['name']}", json.dumps(lease).encode())
-
-
-def now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")

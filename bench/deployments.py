@@ -5,11 +5,14 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
 from knarr import Client
 from knarr.sdk.sync import SyncClient
 
 from bench import processes
+from bench.peer import CONTROLLERS, SCHEDULER, Peer
+from bench.results import Figure, column
 from bench.sides import Knarr, Side
 
 PODS = 100
@@ -18,6 +21,9 @@ PODS_A_NODE = 250
 READY_SECONDS_MAX = 120
 # a Ready pod still causes some writes: events, the Deployment's last status
 REST_SECONDS = 1.5
+# Kubernetes' clients limit their own rate, and its nodes would count as dead during the work.
+UNLIMITED = ("--kube-api-qps=10000", "--kube-api-burst=10000")
+PEER_FLAGS = {SCHEDULER: UNLIMITED, CONTROLLERS: (*UNLIMITED, "--node-monitor-grace-period=24h")}
 
 
 @dataclass(frozen=True)
@@ -26,6 +32,19 @@ class Work:
 
     seconds: float
     cpu_ms: dict[str, float]
+
+
+def measure(directory: Path) -> list[Figure]:
+    figures = []
+    for side in (Peer(directory / "peer", flags=PEER_FLAGS), Knarr(directory / "many")):
+        with side.running():
+            figures.append(Figure(f"0 to {MANY:,} pods, until all are bound", "s", {side.name: bound_seconds(side)}))
+    with Knarr(directory / "few").running() as knarr:
+        scaled, restarted = scaled_and_restarted(knarr)
+    rows = [(f"0 to {PODS} pods on a hollow node, until all are Ready", "s", scaled.seconds)]
+    rows += [(f"CPU of the {role}", "ms/pod", scaled.cpu_ms[role]) for role in ("controllers", "agent", "server")]
+    rows.append(("rollout restart: CPU of the controllers", "ms/pod", restarted.cpu_ms["controllers"]))
+    return figures + column(knarr.name, rows)
 
 
 def deployment(replicas: int) -> dict[str, object]:

@@ -6,8 +6,11 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+from pathlib import Path
 
-from bench.processes import median
+from bench.peer import Peer
+from bench.processes import MB, median, settled_bytes
+from bench.results import KNARR, KUBERNETES, Figure
 
 ROUNDS = 5
 PROGRAM = """
@@ -25,6 +28,16 @@ with Cluster() as cluster:
     taken = time.perf_counter() - began
     print(json.dumps([taken, resident_bytes([os.getpid()]) - before]))
 """
+
+
+def measure(directory: Path) -> list[Figure]:
+    with Peer(directory / "peer", controllers=False).running() as peer:
+        peer_size = settled_bytes(peer.serving())
+    seconds, size = started()
+    return [
+        Figure("start", "s", {KUBERNETES: peer.ready_s, KNARR: seconds}),
+        Figure("memory", "MB", {KUBERNETES: peer_size / MB, KNARR: size / MB}),
+    ]
 
 
 def started() -> tuple[float, float]:

@@ -246,6 +246,11 @@ class Connection:
             if self.tls.pending() or select.select([self.tls], [], [], left)[0]:
                 self.receive()
 
+    def until(self, is_done: Callable[[], object]) -> None:
+        """Receive data until a condition holds. Raises TimeoutError if the server sends nothing for the timeout."""
+        while not is_done():
+            self.receive()
+
     def receive(self) -> None:
         """Receive the available data; wait until there is some. Raises ConnectionError if the server has closed the
         connection."""

@@ -1,14 +1,12 @@
 #!/bin/sh
 # Measures the time from a built package to a served page: install, start a cluster, deploy the example, fetch its page.
-# usage: sh bench/install.sh FILE.deb      as root; fails if it takes more than 30 s
+# usage: sh bench/install.sh FILE.deb      as root
 # The system packages are installed first and not counted. knarr itself goes into overlays in a private mount namespace,
 # and has a network namespace with no way out.
 set -eu
 caller=$PWD
 cd "$(dirname "$0")/.."
 . deploy/lib.sh
-
-GOAL_MS=30000
 
 case $#:${1:-} in
 1:-h | 1:--help) show_help bench/install.sh ;;
@@ -60,4 +58,3 @@ step "start the cluster" $bin/knarr up --detach --config /dev/null --data-dir "$
 step "build the image" $bin/python deploy/images/build.py "$scratch/images.tar"
 step "deploy the example and fetch its page" $bin/python deploy/show.py --data-dir "$scratch/data" --images "$scratch/images.tar"
 report "package to served page" $total_ms
-[ $total_ms -le $GOAL_MS ] || fail "the goal is $((GOAL_MS / 1000)) s"

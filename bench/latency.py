@@ -7,11 +7,11 @@ import os
 import subprocess
 import time
 
-from bench.http2 import Connection
 from bench.processes import median
-from bench.sides import Side, kubectl
+from bench.programs import program
+from bench.sides import Side
 
-PODS = 20
+PODS = 11
 IMAGE = "knarr.dev/busybox:1"
 READY_SECONDS_MAX = 60
 
@@ -27,7 +27,7 @@ def ready_seconds(side: Side, pods: int = PODS) -> float:
     pod does not become Ready."""
     environment = os.environ | {"KUBECONFIG": str(side.kubeconfig), "HOME": str(side.folder)}
     taken = []
-    with Connection(side.address, side.port, side.pki) as client:
+    with side.connect() as client:
         ready: dict[str, float] = {}
         rest = bytearray()
 
@@ -46,7 +46,7 @@ def ready_seconds(side: Side, pods: int = PODS) -> float:
             name = f"bench-{number}"
             begin = time.monotonic()
             done = subprocess.Popen(
-                [kubectl(), "apply", "-f", "-"],
+                [program("kubectl"), "apply", "-f", "-"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 env=environment,
@@ -60,7 +60,7 @@ def ready_seconds(side: Side, pods: int = PODS) -> float:
             if number:  # the first fills kubectl's cache and the runtime's
                 taken.append(ready[name] - begin)
             subprocess.run(
-                [kubectl(), "delete", "pod", name, "--wait=false", "--now"],
+                [program("kubectl"), "delete", "pod", name, "--wait=false", "--now"],
                 env=environment,
                 capture_output=True,
                 check=False,

@@ -20,8 +20,9 @@ from typing import Any
 from bench import objects
 from bench.http2 import Connection
 from bench.processes import median
+from bench.results import KNARR, Figure, column
 
-KNARR = str(Path(sys.executable).with_name("knarr"))
+COMMAND = str(Path(sys.executable).with_name("knarr"))
 NET, PORT = "127.80.0", 7443
 CREATES, IN_FLIGHT, ROUNDS = 3000, 32, 3
 KILLS = 20
@@ -50,7 +51,7 @@ class Host:
 
     def knarr(self, *arguments: str) -> str:
         """Run a knarr command here. Raises CalledProcessError."""
-        command = [KNARR, *arguments, "--data-dir", str(self.data_dir)]
+        command = [COMMAND, *arguments, "--data-dir", str(self.data_dir)]
         return subprocess.run(command, check=True, capture_output=True, text=True, timeout=120).stdout
 
     def begin(self, *arguments: str) -> tuple[float, str]:
@@ -113,9 +114,7 @@ def three(folder: Path) -> Iterator[Group]:
 def creates_per_second(host: Host, prefix: str) -> float:
     """Create pods over one connection with 32 requests in progress, which is like 32 clients."""
     with host.connect() as client:
-        for each in (objects.create_namespace(), objects.service_account()):
-            code, body = client.request(each.method, each.path, each.body)
-            assert code in (201, 409), body
+        objects.prepare_namespace(client)
         began = time.perf_counter()
         outcome = client.many((objects.create_pod(number, prefix) for number in range(CREATES)), IN_FLIGHT)
         assert not outcome.failed, outcome.first_error
@@ -156,18 +155,22 @@ def pauses(group: Group) -> list[float]:
     return found
 
 
-def measured(folder: Path) -> dict[str, float]:
-    """All measurements above, by name."""
-    lone = Host("lone", 0, folder)
+def measure(directory: Path) -> list[Figure]:
+    lone = Host("lone", 0, directory)
     try:
         lone.begin("up", "--detach")
-        with three(folder) as group:
-            found = {f"creates {name}": rate for name, rate in rates(lone, group).items()}
-            found |= {f"join {name} s": seconds for name, seconds in group.joined.items()}
-            found["share leader"] = found["creates leader"] / found["creates lone"]
-            found["share follower"] = found["creates follower"] / found["creates leader"]
-            waited = pauses(group)
-            return found | {"pause s": median(waited), "pause max s": max(waited)}
+        with three(directory) as group:
+            creates, waited = rates(lone, group), pauses(group)
+            rows = [
+                ("create a pod: a single master", "requests/s", creates["lone"]),
+                ("create a pod: at the leader of three", "requests/s", creates["leader"]),
+                ("create a pod: at a follower", "requests/s", creates["follower"]),
+                ("`knarr join` until Ready: a node", "s", group.joined["node"]),
+                ("`knarr join` until Ready: a master", "s", group.joined["master"]),
+                (f"leader killed, until the next write: median of {KILLS}", "s", median(waited)),
+                ("leader killed, until the next write: longest", "s", max(waited)),
+            ]
+            return column(KNARR, rows)
     finally:
         if lone.data_dir.exists():
             lone.knarr("down", "--purge")

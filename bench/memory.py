@@ -4,21 +4,34 @@ them, so the base memory does not matter."""
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import Path
 
 from bench import objects, processes
 from bench.http2 import Connection, Request
-from bench.sides import Side
+from bench.results import Figure, column
+from bench.sides import Knarr, Side
 
+PODS, WATCHES = 50_000, 10_000
 IN_FLIGHT = 64
 # a server allows this many streams per connection; use slightly fewer
 WATCHES_PER_CONNECTION = 200
 
 
+def measure(directory: Path) -> list[Figure]:
+    with Knarr(directory / "data").running() as side:
+        pids = side.control() + side.node()
+        rows = [
+            (f"an idle watch, of {WATCHES:,}", "bytes", bytes_per_watch(side, pids, WATCHES)),
+            (f"a stored pod, of {PODS:,}", "bytes", bytes_per_pod(side, pids, PODS)),
+        ]
+    return column(side.name, rows)
+
+
 def bytes_per_pod(side: Side, pids: Sequence[int], pods: int, warm: int = 2000) -> float:
     """Growth of the resident memory of `pids` per pod, for `pods` more pods. The first `warm` pods are not counted.
     Raises AssertionError if a create fails."""
-    with Connection(side.address, side.port, side.pki) as client:
-        prepare(client)
+    with side.connect() as client:
+        objects.prepare_namespace(client)
         create(client, 0, warm)
         before = processes.settled_bytes(pids)
         create(client, warm, warm + pods)
@@ -38,7 +51,7 @@ def bytes_per_watch(side: Side, pids: Sequence[int], watches: int, warm: int = 4
     def hold(number: int) -> None:
         for index in range(number):
             if index % WATCHES_PER_CONNECTION == 0:
-                connections.append(Connection(side.address, side.port, side.pki))
+                connections.append(side.connect())
             # with a selector, like informers; each one is a separate watcher
             connections[-1].start(
                 Request("GET", f"{path}?watch=1&labelSelector=run%3Dbench&resourceVersion={revision}"), count
@@ -47,8 +60,8 @@ def bytes_per_watch(side: Side, pids: Sequence[int], watches: int, warm: int = 4
                 while any(not stream.status for stream in connections[-1].streams.values()):
                     connections[-1].receive()
 
-    with Connection(side.address, side.port, side.pki) as client:
-        prepare(client)
+    with side.connect() as client:
+        objects.prepare_namespace(client)
         code, body = client.request("GET", f"{path}?limit=1")
         assert code == 200, body
         revision = body.split(b'"resourceVersion":"', 1)[1].split(b'"', 1)[0].decode()
@@ -73,13 +86,6 @@ def bytes_per_watch(side: Side, pids: Sequence[int], watches: int, warm: int = 4
                 connection.close()
             client.request("DELETE", f"{path}/alive")
         return grown / watches
-
-
-def prepare(client: Connection) -> None:
-    """Create the namespace and its ServiceAccount. If controllers are running, they create the latter."""
-    for each in (objects.create_namespace(), objects.service_account()):
-        code, body = client.request(each.method, each.path, each.body)
-        assert code in (201, 409), body
 
 
 def create(client: Connection, first: int, last: int) -> None:

@@ -1,11 +1,12 @@
-"""The objects that the benchmarks create, the same as those of Kubernetes' load client."""
+"""The objects that the benchmarks create."""
 
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from typing import Any
 
-from bench.http2 import Request
+from bench.http2 import Connection, Request
 
 NAMESPACE = "bench"
 
@@ -47,6 +48,18 @@ def service_account(namespace: str = NAMESPACE) -> Request:
     """The ServiceAccount that pods of a namespace need. Without controllers, nobody else creates it."""
     body = json.dumps({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}}).encode()
     return Request("POST", f"/api/v1/namespaces/{namespace}/serviceaccounts", body)
+
+
+def prepare_namespace(client: Connection) -> None:
+    """Create the namespace and its ServiceAccount, unless they exist."""
+    for each in (create_namespace(), service_account()):
+        code, body = client.request(each.method, each.path, each.body)
+        assert code in (201, 409), body
+
+
+def now() -> str:
+    """The time of a Lease's renewal."""
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
 def lease(name: str, renewed: str, namespace: str = NAMESPACE) -> dict[str, Any]:

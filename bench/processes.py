@@ -3,11 +3,19 @@
 from __future__ import annotations
 
 import os
+import signal
 import statistics
+import sys
 import time
 from collections.abc import Iterable, Sequence
 
 TICKS = os.sysconf("SC_CLK_TCK")
+MB = 1e6
+
+
+def exit_on_sigterm() -> None:
+    """Unwind on SIGTERM, so that everything that was started is stopped."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
 
 
 def children(pid: int) -> list[int]:

@@ -1,58 +1,121 @@
-"""Runs the script that prints Kubernetes' table of rates, against either server."""
+"""The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is bench/kload."""
 
 from __future__ import annotations
 
+import json
 import os
-import re
 import subprocess
+import threading
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
-from bench.sides import Side, Unavailable
+from bench import objects, processes
+from bench.peer import Peer
+from bench.programs import ROOT, go
+from bench.results import Figure, Unavailable, column
+from bench.sides import Knarr, Side
+
+STARTS = 3
+WORKLOAD_SECONDS_MAX = 1800
+
+
+@dataclass(frozen=True)
+class Workload:
+    """mode: kload's. unit: what is counted. prefix: of the names of pods."""
+
+    label: str
+    mode: str
+    requests: int
+    in_flight: int = 32
+    watchers: int = 0
+    unit: str = "request"
+    prefix: str = "p"
+
+
+# in this order: the later ones use the pods of the first
+WORKLOADS = (
+    Workload("create a pod", "create", 5000),
+    Workload("get a pod", "get", 25_000),
+    Workload("list 5,000 pods", "list", 60, 4, unit="item"),
+    Workload("patch a pod's status", "patch", 4000),
+    Workload("update a Lease", "lease", 8000),
+    Workload("watch, 200 watchers", "watch", 1000, 16, 200, "event"),
+    Workload("watch, 1,000 watchers", "watch", 400, 16, 1000, "event"),
+)
 
 
 @dataclass(frozen=True)
 class Rate:
-    """One line of the table. per_s: operations, items or events per second. The CPU columns are for the server and the
-    store, in microseconds."""
+    """server_us: CPU time of server and store for each unit. reopened: watches that the server closed."""
 
     per_s: float
-    p99_ms: float
     server_us: float
-    client_us: float
-    errors: int
     reopened: int
 
 
-def rates(side: Side, encoding: str = "json") -> dict[str, Rate]:
-    """The lines create, get, list, patch, lease, watch and watch1000. A line that failed is omitted. Raises
-    Unavailable."""
-    scripts = os.environ.get("KNARR_PEERS")
-    if not scripts:
-        raise Unavailable("no rates: KNARR_PEERS is not set")
-    pids = ",".join(map(str, side.serving()))
-    done = subprocess.run(
-        ["bash", Path(scripts) / "rates.sh", encoding, pids],
-        env=os.environ | {"KUBECONFIG": str(side.kubeconfig)},
-        capture_output=True,
-        text=True,
-        timeout=900,
-        check=False,
-    )
-    found = {}
-    for line in done.stdout.splitlines():
-        name, per_s, *rest = line.split("\t")
-        if rest and rest[0] != "failed":
-            # each further column is NAME NUMBER [UNIT]
-            numbers = dict(re.findall(r"([a-z0-9]+) ([0-9.]+)", " ".join(rest)))
-            found[name] = Rate(
-                float(per_s),
-                float(numbers["p99"]),
-                float(numbers["server"]),
-                float(numbers["client"]),
-                int(numbers["errors"]),
-                int(numbers.get("reopened", 0)),
-            )
-    if not found:
-        raise Unavailable(f"rates.sh printed nothing: {done.stderr[-300:]}")
-    return found
+@cache
+def kload() -> Path:
+    built = ROOT / ".cache" / "programs" / "kload"
+    command: list[str | Path] = [go(), "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built]
+    subprocess.run(command, cwd=ROOT / "bench" / "kload", env=os.environ | {"CGO_ENABLED": "0"}, check=True)
+    return built
+
+
+def run(side: Side, workload: Workload) -> Rate:
+    """Raises Unavailable if a request fails."""
+    with side.connect() as client:
+        objects.prepare_namespace(client)
+    pod = objects.pod(0)
+    pod["metadata"]["name"] = "NAME"
+    command: list[str | Path] = [
+        kload(), f"-server={side.url}", f"-pki={side.pki}", f"-namespace={objects.NAMESPACE}",
+        f"-pod={json.dumps(pod, separators=(',', ':'))}", f"-prefix={workload.prefix}",
+        f"-requests={workload.requests}", f"-in-flight={workload.in_flight}", f"-watchers={workload.watchers}",
+        workload.mode,
+    ]  # fmt: skip
+    pids = side.serving()
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
+        assert load.stdin and load.stdout
+        deadline = threading.Timer(WORKLOAD_SECONDS_MAX, load.kill)
+        deadline.start()
+        try:
+            ready, before = load.stdout.readline(), processes.cpu_seconds(pids)
+            if ready:
+                print(file=load.stdin, flush=True)
+            line, used = load.stdout.readline(), processes.cpu_seconds(pids) - before
+        finally:
+            deadline.cancel()
+            load.kill()
+    if not line:
+        raise Unavailable(f"{side.name}: {workload.label}: the load client failed")
+    result = json.loads(line)
+    return Rate(result["count"] / result["seconds"], used / result["count"] * 1e6, result["reopened"])
+
+
+def rates(side: Side, name: str) -> list[Figure]:
+    """All workloads on a server without pods, as the column of this name."""
+    measured = {workload: run(side, workload) for workload in WORKLOADS}
+    rows = [(each.label, f"{each.unit}s/s", rate.per_s) for each, rate in measured.items()]
+    rows += [(f"{each.label}: server CPU", f"us/{each.unit}", rate.server_us) for each, rate in measured.items()]
+    rows.append(("watches that the server closed", "", sum(rate.reopened for rate in measured.values())))
+    return column(name, rows)
+
+
+def measure(directory: Path) -> list[Figure]:
+    kload()
+    figures = []
+    for make in (Peer, Knarr):
+        starts = []
+        for number in range(STARTS):
+            with make(directory / f"{make.name}-{number}").running() as side:
+                starts.append((side.ready_s, side.working_s))
+                if number < STARTS - 1:
+                    continue
+                ready, working = map(processes.median, zip(*starts, strict=True))
+                rows = [("start until /readyz", "s", ready), ("start until pods can be created", "s", working)]
+                figures += column(side.name, rows) + rates(side, side.name)
+                size = processes.resident_bytes(side.serving()) / processes.MB
+                rows = [("memory of server and store afterwards", "MB", size), ("kinds served", "", side.kinds())]
+                figures += column(side.name, rows)
+    return figures

@@ -1,65 +1,67 @@
-"""The table of results: work, Kubernetes, knarr, and whether the goal is met. Pure."""
+"""Figures as Markdown tables. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+import re
+from collections.abc import Sequence
+
+from bench.results import KNARR, KUBERNETES, Figure, Origin, Section, merged
 
 MISSING = "-"
-
-
-@dataclass(frozen=True)
-class Row:
-    """One figure of both sides. goal: knarr's target, in words; met: whether a pair (peer, knarr) reaches it."""
-
-    work: str
-    unit: str
-    peer: float | None
-    knarr: float | None
-    goal: str = ""
-    met: Callable[[float, float], bool] | None = None
-
-    @property
-    def ratio(self) -> str:
-        if not self.peer or not self.knarr:
-            return MISSING
-        high, low = max(self.peer, self.knarr), min(self.peer, self.knarr)
-        return f"{'x' if self.knarr >= self.peer else '1/'}{high / low:.1f}"
-
-    @property
-    def verdict(self) -> str:
-        if self.met is None or self.knarr is None:
-            return ""
-        # a goal with absolute figures needs no peer
-        if self.peer is None and self.goal[:1] in "x1":
-            return "no peer"
-        return "met" if self.met(self.peer or 0.0, self.knarr) else "MISSED"
-
-
-def at_most(limit: float) -> Callable[[float, float], bool]:
-    return lambda _peer, knarr: knarr <= limit
-
-
-def times(factor: float) -> Callable[[float, float], bool]:
-    """At least `factor` times the peer's value."""
-    return lambda peer, knarr: knarr >= factor * peer
-
-
-def share(parts: float) -> Callable[[float, float], bool]:
-    """At most 1/`parts` of the peer's value."""
-    return lambda peer, knarr: knarr * parts <= peer
+COMPARED = [KUBERNETES, KNARR]
 
 
 def number(value: float | None) -> str:
+    """At most three digits, unless the integer part has more."""
     if value is None:
         return MISSING
-    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.1f}" if abs(value) >= 10 else f"{value:.2f}"
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def table(rows: list[Row]) -> str:
-    """The rows as a Markdown table."""
-    lines = ["| work | unit | Kubernetes | knarr | ratio | goal | |", "| --- | --- | ---: | ---: | ---: | --- | --- |"]
-    for row in rows:
-        cells = (row.work, row.unit, number(row.peer), number(row.knarr), row.ratio, row.goal, row.verdict)
-        lines.append("| " + " | ".join(cells) + " |")
+def ratio(figure: Figure) -> str:
+    """knarr's value relative to Kubernetes'."""
+    peer, knarr = figure.values.get(KUBERNETES), figure.values.get(KNARR)
+    if not peer or not knarr:
+        return MISSING
+    return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
+
+
+def table(figures: Sequence[Figure]) -> str:
+    """A table of Kubernetes and knarr also has their ratio."""
+    rows = merged(figures)
+    columns = list(dict.fromkeys(name for figure in rows for name in figure.values))
+    compares = sorted(columns) == COMPARED
+    if compares:
+        columns = COMPARED
+    head = [*columns, "ratio"] if compares else columns
+    lines = [_line("", "unit", *head), _line("---", "---", *["---:"] * len(head))]
+    for figure in rows:
+        cells = [number(figure.values.get(name)) for name in columns] + ([ratio(figure)] if compares else [])
+        lines.append(_line(figure.label, figure.unit, *cells))
     return "\n".join(lines)
+
+
+def caption(origin: Origin) -> str:
+    return f"`{origin.command}`, commit {origin.commit}, {origin.date}, {origin.hardware}. {origin.note}".rstrip()
+
+
+def section(one: Section) -> str:
+    return f"{table(one.figures)}\n\n{caption(one.origin)}"
+
+
+def series(runs: Sequence[Section]) -> str:
+    """Runs of one command whose arguments begin with a number, each with one column and its origin below."""
+    origins = [run.origin for run in runs]
+    command = re.split(r" (?=\d)", origins[0].command)[0]
+    lines = [
+        table([figure for run in runs for figure in run.figures]),
+        _line("arguments", "", *(f"`{origin.command.removeprefix(command).strip()}`" for origin in origins)),
+        _line("commit", "", *(origin.commit for origin in origins)),
+        _line("date", "", *(origin.date for origin in origins)),
+    ]
+    hardware = "; ".join(dict.fromkeys(origin.hardware for origin in origins))
+    return "\n".join([*lines, "", f"`{command} ARGUMENTS`, {hardware}."])
+
+
+def _line(*cells: str) -> str:
+    return f"| {' | '.join(cells)} |"

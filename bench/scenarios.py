@@ -7,12 +7,11 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.sides import Peer, Unavailable
+from bench.peer import APISERVER, Peer
 
 SMALL = {
     "density": "--nodes 2 --count 5 --duration 0.5",
@@ -27,19 +26,13 @@ FAILOVER = "--duration 20 --rate 10"
 
 def main() -> int:
     """Every scenario against a real kube-apiserver. Returns the exit code."""
-    with tempfile.TemporaryDirectory(prefix="knarr-scenarios-") as folder:
-        try:
-            peer = Peer(Path(folder) / "peer")
-            peer.start(node=False)
-        except Unavailable as error:
-            print(f"error: {error}", file=sys.stderr)
-            return 1
-        try:
-            codes = [run(peer, name, flags) for name, flags in SMALL.items()]
-            with started_again(peer):
-                codes.append(run(peer, "failover", FAILOVER))
-        finally:
-            peer.stop()
+    with (
+        tempfile.TemporaryDirectory(prefix="knarr-scenarios-") as folder,
+        Peer(Path(folder) / "peer").running() as peer,
+    ):
+        codes = [run(peer, name, flags) for name, flags in SMALL.items()]
+        with started_again(peer):
+            codes.append(run(peer, "failover", FAILOVER))
     return max(codes)
 
 
@@ -57,23 +50,18 @@ def run(peer: Peer, name: str, flags: str) -> int:
 @contextmanager
 def started_again(peer: Peer) -> Iterator[None]:
     """Restart the peer's API server when it ends, like a kubelet does with a static pod."""
-    pid = peer.serving()[1]
-    arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[:-1]
     over = threading.Event()
 
     def watch() -> None:
-        while Path(f"/proc/{pid}/cmdline").exists() and Path(f"/proc/{pid}/cmdline").read_bytes():
+        while peer.processes[APISERVER].poll() is None:
             if over.wait(0.05):
                 return
-        log = open(peer.folder / "log" / "apiserver-2.log", "wb")  # noqa: SIM115 - the server's from now on
-        again = subprocess.Popen(arguments, cwd=peer.folder, stdout=log, stderr=log, start_new_session=True)
-        (peer.folder / "apiserver.pid").write_text(str(again.pid))
+        peer.respawn(APISERVER)
 
     watching = threading.Thread(target=watch)
     watching.start()
     try:
         yield
-        time.sleep(0.1)
     finally:
         over.set()
         watching.join()

@@ -11,9 +11,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from bench.http2 import Connection
+from bench.programs import ROOT
 
-ROOT = Path(__file__).parents[1]
-START_SECONDS_MAX = 60
+TIMEOUT_SECONDS = 120
 
 
 def free_port(address: str) -> int:
@@ -24,6 +24,11 @@ def free_port(address: str) -> int:
         with socket.socket() as probe, suppress(OSError):
             probe.bind((address, port))
             return port
+
+
+def is_listening(address: str, port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((address, port)) == 0
 
 
 class Composed:
@@ -63,7 +68,7 @@ class Composed:
         return self.hear()
 
     def connect(self) -> Connection:
-        return Connection(self.address, self.port, self.folder / "pki")
+        return Connection(self.address, self.port, self.folder / "pki", timeout=TIMEOUT_SECONDS)
 
     def stop(self) -> None:
         with suppress(OSError, ValueError):

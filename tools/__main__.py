@@ -1,11 +1,13 @@
 """The entry point: `python -m tools generate [TARGET] [--check]`, `python -m tools bench [PART ...]`, `python -m
-tools scale NODES ...`, `python -m tools scenarios`."""
+tools scale NODES ...`, `python -m tools scenarios`, `python -m tools peer COMMAND ...`."""
 
 from __future__ import annotations
 
 import argparse
 import importlib
 import sys
+
+from bench import main as benchmarks
 
 GENERATORS = {
     "schema": ("tools.gen_schema", "the tables of Kubernetes' API types, from its Go sources"),
@@ -18,7 +20,7 @@ GENERATORS = {
     "types": ("tools.gen_types", "the fields of every stable kind, for editors and type checkers"),
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
-    "scale": ("tools.gen_scale", "docs/scale.svg: the plot of what was measured, from bench/scale/results.json"),
+    "results": ("tools.gen_results", "the tables of measured figures and docs/scale.svg, from bench/results.json"),
 }
 """Target to the module with `run(check) -> exit code`, and a description of its output."""
 
@@ -47,32 +49,46 @@ def main(argv: list[str] | None = None) -> int:
     )
     making.add_argument("target", nargs="?", choices=list(GENERATORS))
     making.add_argument("--check", action="store_true", help="compare with what is committed instead of writing")
-    bench = tools.add_parser("bench", help="the figures of docs/benchmarks.md, beside the peer's where one is there")
-    bench.add_argument(
-        "parts", nargs="*", help="what to measure: cost, rates, node, memory, programs, masters (default: all)"
-    )
+    bench = tools.add_parser("bench", help="measure the figures of docs/benchmarks.md")
+    parts_help = f"what to measure: {', '.join(benchmarks.PARTS)} (default: {' '.join(benchmarks.HEADLINE)})"
+    bench.add_argument("parts", nargs="*", help=parts_help)
     scale = tools.add_parser("scale", help="the figures of docs/scale.md: clusters of so many hollow nodes each")
     scale.add_argument("nodes", nargs="+", type=int)
     scale.add_argument("--light", action="store_true", help="Leases every 40 s and 3 watches a node, not 10 s and 18")
     scale.add_argument("--pods", type=int, default=10, metavar="N", help="pods on each node (default: 10)")
-    scale.add_argument("--peer", action="store_true", help="measure the peer (KNARR_PEERS, PEERS), not knarr")
+    scale.add_argument("--peer", action="store_true", help="measure Kubernetes, not knarr")
+    scale.add_argument("--churn", action="store_true", help="create and delete 100 pods a second behind one Service")
+    for measuring in (bench, scale):
+        measuring.add_argument("--record", action="store_true", help="update bench/results.json and the documents")
+    peer = tools.add_parser("peer", help="run a command against a throwaway Kubernetes, which KUBECONFIG names")
+    peer.add_argument("--no-controllers", action="store_true", help="start only etcd and kube-apiserver")
+    peer.add_argument("command", nargs=argparse.REMAINDER, help="{server}, {cert} and {key} are replaced")
     tools.add_parser("scenarios", help="a small run of each of knarr load's scenarios against the peer")
     options = parser.parse_args(argv)
     if options.tool == "scale":
         from bench.scale import measure as sizes
 
-        return sizes.main(options.nodes, pods=options.pods, light=options.light, peer=options.peer)
+        if options.churn and (options.light or options.pods != sizes.PODS_PER_NODE):
+            parser.error("scale: --churn takes neither --light nor --pods")
+        variant = {name: getattr(options, name) for name in ("pods", "light", "peer", "churn", "record")}
+        code = sizes.main(options.nodes, **variant)
+        return max(code, generate("results", check=False)) if options.record else code
+    if options.tool == "peer":
+        from bench.peer import run_against
+
+        if not options.command:
+            parser.error("peer: name a command, for example sh")
+        return run_against(options.command, controllers=not options.no_controllers)
     if options.tool == "scenarios":
         from bench import scenarios
 
         return scenarios.main()
     if options.tool == "bench":
-        from bench import main as measure  # needs a built knarr
-
-        unknown = ", ".join(sorted(set(options.parts) - set(measure.PARTS)))
+        unknown = ", ".join(sorted(set(options.parts) - set(benchmarks.PARTS)))
         if unknown:
-            parser.error(f"bench: unknown {unknown}; there is {', '.join(measure.PARTS)}")
-        return measure.main(options.parts)
+            parser.error(f"bench: unknown {unknown}; there is {', '.join(benchmarks.PARTS)}")
+        code = benchmarks.main(options.parts or benchmarks.HEADLINE, options.record)
+        return max(code, generate("results", check=False)) if options.record else code
     return generate(options.target, options.check)
 
 

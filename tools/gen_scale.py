@@ -1,35 +1,33 @@
-"""Generates docs/scale.svg: measured CPU and memory over the number of nodes. It uses only the committed results, so
-everybody gets the same plot."""
+"""The plot of docs/scale.md: measured CPU and memory over the number of nodes. gen_results.py writes it."""
 
 from __future__ import annotations
 
-import json
 import math
+import re
+from collections.abc import Mapping
 from typing import Any, Final
 
-from tools.committed import ROOT, write_or_compare
+from bench.results import KNARR, KUBERNETES, Section
 
-RESULTS: Final = ROOT / "bench" / "scale" / "results.json"
-FILE: Final = ROOT / "docs" / "scale.svg"
 _WIDTH, _HEIGHT, _LEFT, _RIGHT, _TOP, _BOTTOM = 760, 300, 70, 20, 46, 40
-_COLOURS: Final = {"knarr": "#0072b2", "Kubernetes": "#d55e00"}
+_COLOURS: Final = {KNARR: "#0072b2", KUBERNETES: "#d55e00"}
 _PANELS: Final = (
-    ("Memory of the servers, GiB", lambda row: sum(each["mib"] for each in servers(row)) / 1024),
-    ("CPU of the servers, held steady, cores", lambda row: sum(each["cores"] for each in servers(row))),
+    ("Memory of the servers, GiB", lambda row: row["memory"] / 1024),
+    ("CPU of the servers, held steady, cores", lambda row: row["CPU"]),
 )
-_SERVERS: Final = (
-    "server", "controllers", "kube-apiserver", "etcd", "kube-controller-manager", "kube-scheduler",
-)  # fmt: skip
 
 
-def servers(row: dict[str, Any]) -> list[dict[str, float]]:
-    return [row[name] for name in _SERVERS if name in row]
-
-
-def run(check: bool) -> int:
-    """Write the plot, or compare it if `check` is set. Returns the exit code."""
-    rows = [row for row in json.loads(RESULTS.read_text()) if row["watches"] == 18 and row["pods"] == 10 * row["nodes"]]
-    return write_or_compare(FILE, plot(rows), "scale", check=check)
+def points(sections: Mapping[str, Section]) -> list[dict[str, Any]]:
+    """Side, nodes, and the servers' memory and CPU, for each run with the usual pods and watches."""
+    rows = []
+    for name, section in sections.items():
+        if run := re.fullmatch(r"scale/(\d+)( --peer)?", name):
+            values = {figure.label: sum(figure.values.values()) for figure in section.figures}
+            used = {
+                what: values[f"{what}: server and store"] + values[f"{what}: controllers"] for what in ("memory", "CPU")
+            }
+            rows.append({"side": KUBERNETES if run[2] else KNARR, "nodes": int(run[1]), **used})
+    return sorted(rows, key=lambda row: row["nodes"])
 
 
 def plot(rows: list[dict[str, Any]]) -> str:

@@ -1,5 +1,4 @@
-"""Runs the scenario steady.py for several numbers of nodes, each with a new cluster, and writes the results to
-results.json."""
+"""Runs a scenario of `knarr load` for several numbers of nodes, each with a new cluster."""
 
 from __future__ import annotations
 
@@ -8,86 +7,113 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Sequence
-from datetime import UTC, datetime
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.sides import Knarr, Peer, Side
+from bench import report, results
+from bench.peer import Peer
+from bench.processes import exit_on_sigterm
+from bench.sides import Knarr, Side
 
-RESULTS = Path(__file__).with_name("results.json")
 SCENARIO = Path(__file__).with_name("steady.py")
 MEASURED_SECONDS = 50  # the end of the minute of steady load
 # Pods become Ready as usual: a million of them would not be worth waiting for until all are bound.
 LIGHT = {"SCALE_WATCHES": "3", "SCALE_RENEWAL": "40", "SCALE_POD_START": "2"}
 # as many renewals may fail as with Leases every 10 s, before a node counts as lost
 LIGHT_FLAGS = ["--node-monitor-grace-period", "200"]
+CHURN = ("churn", "--rate", "100", "--duration", "60")
+PODS_PER_NODE = 10
+# the processes of either side, as `knarr load` names them, to their row
+ROLES = {
+    "server": "server and store",
+    "kube-apiserver": "server and store",
+    "etcd": "server and store",
+    "controllers": "controllers",
+    "kube-controller-manager": "controllers",
+    "kube-scheduler": "controllers",
+    "this harness": "harness",
+}
+
+Row = tuple[str, str, float]
 
 
-def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool) -> int:
-    """pods: on each node. light: Leases every 40 s and 3 watches per node, instead of every 10 s and 18. Returns the
-    exit code."""
+def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool, churn: bool, record: bool) -> int:
+    """pods: on each node. light: Leases every 40 s and 3 watches per node, instead of every 10 s and 18. churn: the
+    scenario of that name instead of steady.py. Returns the exit code."""
+    exit_on_sigterm()
+    flags = [f"--pods {pods}"] * (pods != PODS_PER_NODE) + ["--light"] * light + ["--peer"] * peer
     for nodes in sizes:
-        busy = {"load_before": round(os.getloadavg()[0], 1)}  # by other processes, which make the results worse
-        row = measure(nodes, pods, light=light, peer=peer) | busy
-        print(json.dumps(row), flush=True)
-        keep(row)
+        arguments = " ".join([str(nodes), *flags])
+        origin = results.Origin.now(f"python -m tools scale {'--churn ' * churn}{arguments}")
+        with tempfile.TemporaryDirectory(prefix="knarr-scale-") as scratch:
+            directory = Path(scratch) / "c"
+            side: Side = Peer(directory) if peer else Knarr(directory, LIGHT_FLAGS if light else ())
+            with side.running():
+                rows = measure_churn(side, nodes) if churn else measure_steady(side, nodes, pods, light)
+        figures = results.column(title(side.name, nodes, pods, light), rows)
+        print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
+        if record:
+            results.record(f"{'churn' if churn else 'scale'}/{arguments}", figures, origin)
     return 0
 
 
-def keep(row: dict[str, Any]) -> None:
-    """Add a row. It replaces an older one of the same size."""
-    rows = json.loads(RESULTS.read_text()) if RESULTS.exists() else []
-    same = ("side", "nodes", "pods", "watches")
-    rows = [other for other in rows if any(other[key] != row[key] for key in same)] + [row]
-    rows.sort(key=lambda row: (row["side"], -row["watches"], row["nodes"]))
-    RESULTS.write_text("[\n" + ",\n".join(f" {json.dumps(row)}" for row in rows) + "\n]\n")
+def title(side: str, nodes: int, pods: int, light: bool) -> str:
+    """The heading of a run's column."""
+    variants = [f"{pods} pods each"] * (pods != PODS_PER_NODE) + ["light"] * light + [side] * (side != results.KNARR)
+    return ", ".join([f"{nodes:,} nodes", *variants])
 
 
-def measure(nodes: int, pods: int, *, light: bool, peer: bool) -> dict[str, Any]:
-    with tempfile.TemporaryDirectory(prefix="knarr-scale-") as folder:
-        side: Side = Peer(Path(folder) / "c") if peer else Knarr(Path(folder) / "c", LIGHT_FLAGS if light else ())
-        given = {"SCALE_NODES": str(nodes), "SCALE_PODS": str(pods)} | ({} if peer else {"SCALE_KILL": "1"})
-        given |= LIGHT if light else {}
-        command = [str(Path(sys.executable).with_name("knarr")), "load", str(SCENARIO), "-o", "json", "--kubeconfig"]
-        try:
-            side.start(node=False)
-            with subprocess.Popen(
-                [*command, str(side.kubeconfig)], env=os.environ | given, stdout=subprocess.PIPE, text=True
-            ) as run:
-                assert run.stdout is not None
-                said = run.stdout.readline()
-                run.kill()  # its objects are deleted with the cluster
-        finally:
-            side.stop()
-    if not said:
+def load(side: Side, arguments: Sequence[str], environment: Mapping[str, str] | None = None) -> dict[str, Any]:
+    """The result of `knarr load`."""
+    knarr = str(Path(sys.executable).with_name("knarr"))
+    command = [knarr, "load", *arguments, "-o", "json", "--kubeconfig", str(side.kubeconfig)]
+    with subprocess.Popen(command, env={**os.environ, **(environment or {})}, stdout=subprocess.PIPE) as run:
+        assert run.stdout is not None
+        line = run.stdout.readline()
+        run.kill()  # its objects are deleted with the cluster
+    if not line:
         raise SystemExit("error: the run gave no result; see above")
-    return summary(side.name, json.loads(said), light)
+    result: dict[str, Any] = json.loads(line)
+    return result
 
 
-def summary(side: str, result: dict[str, Any], light: bool) -> dict[str, Any]:
-    """The part of a run's result that docs/scale.md shows."""
+def measure_churn(side: Side, nodes: int) -> list[Row]:
+    calls = {(row["verb"], row["resource"]): row for row in load(side, [*CHURN, "--nodes", str(nodes)])["calls"]}
+    return [
+        (f"{verb} a pod, 99th percentile", "s", calls[verb, "pods"]["p99_ms"] / 1000) for verb in ("create", "start")
+    ]
+
+
+def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
+    environment = {"SCALE_NODES": str(nodes), "SCALE_PODS": str(pods)} | (LIGHT if light else {})
+    if isinstance(side, Knarr):
+        environment["SCALE_KILL"] = "1"
+    result = load(side, [str(SCENARIO)], environment)
     steps = {step["step"]: step for step in result["steps"]}
-    steady = steps["pause"]["at"] + steps["pause"]["seconds"]
+    end = steps["pause"]["at"] + steps["pause"]["seconds"]
+
+    def quiet(samples: list[list[Any]]) -> list[list[Any]]:
+        return [sample for sample in samples if end - MEASURED_SECONDS < sample[0] <= end]
+
     bound = steps["wait until pod bound"]
-    calls = {(row["verb"], row["resource"]): row for row in result["calls"]}
-    leases = [each for each in calls["update", "leases"]["seconds"] if steady - MEASURED_SECONDS < each[0] <= steady]
-    row = {
-        "side": side,
-        "date": datetime.now(UTC).strftime("%Y-%m-%d"),
-        "nodes": result["nodes"],
-        "ready": result["ready"],
-        "pods": bound["done"],
-        "watches": 3 if light else 18,
-        "connections": result["connections"],
-        "pods_bound_per_s": round(bound["done"] / (bound["at"] + bound["seconds"])),
-        "leases_per_s": round(sum(each[1] for each in leases) / MEASURED_SECONDS),
-        "lease_p99_ms": max((each[2] or 0.0 for each in leases), default=0.0),
-        "restart_s": next((fault["gap"] for fault in result["faults"]), None),
-    }
+    [leases] = [
+        quiet(row["seconds"]) for row in result["calls"] if (row["verb"], row["resource"]) == ("update", "leases")
+    ]
+    cores, mib = dict.fromkeys(ROLES.values(), 0.0), dict.fromkeys(ROLES.values(), 0.0)
     for process in result["processes"]:
-        seconds = [each for each in process["seconds"] if steady - MEASURED_SECONDS < each[0] <= steady]
-        if seconds:
-            cores = sum(each[1] for each in seconds) / len(seconds)
-            row[process["process"].split(" (")[0]] = {"cores": round(cores, 2), "mib": round(seconds[-1][2])}
-    return row
+        role, samples = ROLES.get(process["process"].split(" (")[0]), quiet(process["seconds"])
+        if role and samples:
+            cores[role] += sum(sample[1] for sample in samples) / len(samples)
+            mib[role] += samples[-1][2]
+    gaps = [fault["gap"] for fault in result["faults"] if fault["gap"] is not None]
+    return [
+        ("Ready at the end", "nodes", result["ready"]),
+        ("pods", "", bound["done"]),
+        ("created and bound", "pods/s", bound["done"] / (bound["at"] + bound["seconds"])),
+        *((f"CPU: {role}", "cores", round(value, 2)) for role, value in cores.items()),
+        *((f"memory: {role}", "MiB", round(value)) for role, value in mib.items()),
+        ("Lease renewals", "requests/s", sum(sample[1] for sample in leases) / MEASURED_SECONDS),
+        ("their 99th percentile in the worst second", "ms", max((sample[2] or 0.0 for sample in leases), default=0.0)),
+        *(("server killed, until the next write", "s", gap) for gap in gaps[:1]),
+    ]

@@ -1,9 +1,7 @@
 """5,000 nodes, and pods without rules, spread over the nodes, and kept apart from each other: how many are created and
 bound a second. The nodes report nothing meanwhile.
 
-A scenario for `knarr load`:
-
-    knarr load bench/scale/rules.py -o json
+A scenario for `knarr load`. `python -m tools bench rules` runs it.
 """
 
 from __future__ import annotations

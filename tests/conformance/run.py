@@ -1,174 +1,134 @@
-"""Runs tests of the Kubernetes conformance suite against a new knarr cluster, in a separate network namespace.
+"""Runs tests of Kubernetes' conformance suite on a new knarr cluster of two hosts. tests/conformance.sh sets up what it
+needs, and describes the options.
 
-usage: PEERS=DIR python tests/conformance/run.py [--list FILE | --focus RE] [--procs 6] [--data DIR] [--out DIR]
-       ... --kubeconfig FILE [--netns NAME]     a cluster that runs already, such as the real Kubernetes
-
-PEERS is where bin/ginkgo, bin/e2e.test and images.tar (the suite's images, one OCI archive) lie. Needs root. Prints
-each failure with its reason, the count and the suite's time; exits with 1 when a test failed. Without --list:
-passes.txt beside this file, all tests that are known to pass. Serial tests run after the others, alone. Not a part of
-`sh tests/run.sh`: the images are not the repository's, and it takes half an hour. With --data the cluster's files stay
-there, and the next run need not import the images.
+Prints each failure with its reason, and exits with 1 if there is one. Serial tests run alone, after the others. The
+output directory gets the suite's reports, the cluster's logs, passed.txt and failed.txt.
 """
 
 from __future__ import annotations
 
 import argparse
-import collections
-import contextlib
 import json
-import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
-HERE = Path(__file__).parent
-NAMESPACE, LINK = "knarr-conformance", "knarr-conf"
-OUTSIDE, INSIDE, BITS = "10.201.0.1", "10.201.0.2", 30
-ALONE = re.compile(r"\[Serial\]|\[Disruptive\]")
-REASON_CHARACTERS = 300
+from clusters import KUBECTL, logs
+from knarr.agent.containerd import import_images
+
+from bench import results
+from bench.programs import ROOT, program
+from tests.cluster.hosts import HostCluster, hosts
+from tests.cluster.nodes import joined
+from tools import gen_results
+
+PASSES = Path(__file__).with_name("passes.txt")
+CACHE = ROOT / ".cache" / "conformance"
+SERIAL = "Serial || Disruptive"
+REASON_CHARACTERS_MAX = 300
 
 
-def check(*command: str | Path) -> None:
-    subprocess.run([str(part) for part in command], check=True)
-
-
-@contextlib.contextmanager
-def host() -> Iterator[list[str]]:
-    """A network namespace joined to this one; the prefix of commands that run in it."""
-    inside = ["ip", "-n", NAMESPACE]
-    check("ip", "netns", "add", NAMESPACE)
-    try:
-        check("ip", "link", "add", LINK, "type", "veth", "peer", "name", "eth0", "netns", NAMESPACE)
-        check("ip", "addr", "add", f"{OUTSIDE}/{BITS}", "dev", LINK)
-        check("ip", "link", "set", LINK, "up")
-        check(*inside, "addr", "add", f"{INSIDE}/{BITS}", "dev", "eth0")
-        for link in ("lo", "eth0"):
-            check(*inside, "link", "set", link, "up")
-        check(*inside, "route", "add", "default", "via", OUTSIDE)
-        yield ["nsenter", f"--net=/run/netns/{NAMESPACE}"]
-    finally:
-        subprocess.run(["ip", "netns", "del", NAMESPACE], check=False)
-        subprocess.run(["ip", "link", "del", LINK], check=False, stderr=subprocess.DEVNULL)
-
-
-@contextlib.contextmanager
-def cluster(enter: Sequence[str], images: Path, kept: Path | None) -> Iterator[Path]:
-    """A cluster of one node with the suite's images; its kubeconfig. kept: where its files stay."""
-    from knarr.agent.config import AgentConfig
-    from knarr.agent.containerd import Containerd, import_images
-
-    with tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch:
-        folder = kept or Path(scratch)
-        data, kubeconfig, imported = folder / "data", folder / "kubeconfig", folder / "imported"
-        knarr = [*enter, sys.executable, "-m", "knarr"]
-        check(*knarr, "up", "--detach", "--data-dir", data, "--node-ip", INSIDE, "--kubeconfig", kubeconfig)
+@contextmanager
+def cluster(out: Path) -> Iterator[HostCluster]:
+    """The first of two hosts that have the suite's images. Some tests need a second node."""
+    with tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch, hosts(2) as [one, two]:
+        first = HostCluster(Path(scratch, "node-1"), one[1], 6443, "cri", namespace=one[0])
         try:
-            if not imported.exists() or imported.stat().st_mtime < images.stat().st_mtime:
-                node = AgentConfig(kubeconfig=kubeconfig, node_name="", node_ip=INSIDE, data_dir=data)
-                import_images(Containerd(node).endpoint, images)
-                imported.touch()
-            yield kubeconfig
+            done = first.up()
+            assert done.code == 0, done.err + logs(first)
+            with joined(first, Path(scratch, "node-2"), "node-2", two[1], two[0]) as second:
+                try:
+                    for host in (first, second):
+                        import_images(f"unix://{host.socket}", CACHE / "images.tar")
+                    yield first
+                finally:
+                    for host in (first, second):
+                        shutil.copytree(host.data_dir / "logs", out / host.node, dirs_exist_ok=True)
         finally:
-            check(*knarr, "down", *([] if kept else ["--purge"]), "--data-dir", data)
+            first.down("--purge")
 
 
-@contextlib.contextmanager
-def target(options: argparse.Namespace, images: Path) -> Iterator[tuple[list[str], Path]]:
-    """(prefix of commands that reach the cluster, its kubeconfig)."""
-    if options.kubeconfig:
-        yield ["nsenter", f"--net=/run/netns/{options.netns}"] if options.netns else [], options.kubeconfig.resolve()
-        return
-    with host() as enter, cluster(enter, images, options.data) as kubeconfig:
-        yield enter, kubeconfig
-
-
-def kubectl() -> str:
-    """The program that tests of sig-cli run."""
-    found = subprocess.run(["sh", HERE.parent / "kubectl.sh"], capture_output=True, text=True, check=True)
-    return found.stdout.strip()
-
-
-def run(
-    enter: Sequence[str], peers: Path, kubeconfig: Path, focus: str, options: argparse.Namespace, alone: bool
-) -> Path:
-    """One run of the suite; its report. Serial tests do not share a cluster with others."""
-    out: Path = options.out / ("serial" if alone else "parallel")
+def run(prefix: Sequence[str], kubeconfig: Path, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str | None]:
+    """Run the suite once. Returns the name of each test that ran, with the reason if it failed."""
     out.mkdir(parents=True, exist_ok=True)
     report = out / "report.json"
     report.unlink(missing_ok=True)
-    command = [
-        *(*enter, peers / "bin" / "ginkgo", f"--procs={1 if alone else options.procs}", f"--timeout={options.timeout}"),
-        *("--no-color", "--keep-going", "--poll-progress-after=0", f"--focus={focus}"),
-        # A --focus means both runs: each takes its own.
-        "--label-filter=Serial || Disruptive" if alone else f"--skip={ALONE.pattern}",
-        *("--skip=\\[Flaky\\]", "--json-report=report.json"),
-        *(f"--output-dir={out}", peers / "bin" / "e2e.test", "--", f"--kubeconfig={kubeconfig}", "--provider=skeleton"),
-        *("--num-nodes=1", "--allowed-not-ready-nodes=-1", "--dns-domain=cluster.local", "--disable-log-dump"),
-        *(f"--kube-api-content-type={options.type}", f"--report-dir={out}", f"--kubectl-path={kubectl()}"),
-    ]
+    command: list[str | Path] = [
+        *prefix, program("ginkgo"), *ginkgo_flags, "--timeout=3h", "--no-color", "--silence-skips",
+        "--poll-progress-after=0", f"--json-report={report.name}", f"--output-dir={out}", program("e2e.test"), "--",
+        f"--kubeconfig={kubeconfig}", f"--kubectl-path={KUBECTL}", "--provider=skeleton", "--disable-log-dump",
+    ]  # fmt: skip
     with open(out / "log.txt", "wb") as log:
-        subprocess.run([str(part) for part in command], stdout=log, stderr=log, check=False)
-    return report
+        subprocess.run(command, stdout=log, stderr=log, check=False)
+    if not report.exists():
+        raise SystemExit(f"error: the suite wrote no report\nhint: see {out / 'log.txt'}")
+    return dict(verdicts(report))
 
 
-def outcome(report: Path) -> tuple[collections.Counter[str], list[str]]:
-    """(tests by state, a line for each that did not pass)."""
-    count: collections.Counter[str] = collections.Counter()
-    bad = []
+def verdicts(report: Path) -> Iterator[tuple[str, str | None]]:
     for suite in json.loads(report.read_bytes()):
-        for spec in suite.get("SpecReports") or ():
-            if spec["LeafNodeType"] != "It" or spec["State"] == "skipped":
-                continue
-            count["passed" if spec["State"] == "passed" else "failed"] += 1
-            if spec["State"] != "passed":
-                name = " ".join([*spec["ContainerHierarchyTexts"], spec["LeafNodeText"]])
-                reason = " ".join((spec.get("Failure") or {}).get("Message", "").split())
-                bad.append(f"FAIL {name} | {reason[:REASON_CHARACTERS]}")
-    return count, sorted(bad)
+        for spec in suite["SpecReports"] or ():
+            is_test = spec["LeafNodeType"] == "It"
+            name = " ".join([*spec["ContainerHierarchyTexts"], spec["LeafNodeText"]]) if is_test else "suite setup"
+            if spec["State"] not in ("passed", "skipped"):
+                yield name, " ".join(spec["Failure"]["Message"].split())[:REASON_CHARACTERS_MAX]
+            elif is_test and spec["State"] == "passed":
+                yield name, None
+            elif is_test and "Failure" in spec:  # it was selected, and skipped itself
+                yield name, f"skipped: {spec['Failure']['Message']}"
+
+
+def run_all(prefix: Sequence[str], kubeconfig: Path, focus: list[str], procs: int, out: Path) -> dict[str, str | None]:
+    flags = [f"--focus={each}" for each in focus]
+    parallel = run(prefix, kubeconfig, [*flags, f"--label-filter=!({SERIAL})", f"--procs={procs}"], out / "parallel")
+    return parallel | run(prefix, kubeconfig, [*flags, f"--label-filter={SERIAL}"], out / "serial")
+
+
+def write_names(path: Path, names: Iterable[str]) -> None:
+    path.write_text("".join(f"{name}\n" for name in sorted(set(names))))
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="sh tests/conformance.sh")
+    selection = parser.add_mutually_exclusive_group()
+    selection.add_argument("--all", action="store_true")
+    selection.add_argument("--list", type=Path, default=PASSES)
+    selection.add_argument("--focus")
+    parser.add_argument("--procs", type=int, default=6)
+    parser.add_argument("--record", action="store_true")
+    parser.add_argument("--out", type=Path, default=CACHE / "last-run")
+    options = parser.parse_args()
+    if options.record and not options.all:
+        parser.error("--record needs --all")
+    return options
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n")[0])
-    choice = parser.add_mutually_exclusive_group()
-    choice.add_argument("--list", type=Path, default=HERE / "passes.txt", help="names of tests, one a line")
-    choice.add_argument("--focus", help="a regular expression instead of a list")
-    parser.add_argument("--procs", type=int, default=6)
-    parser.add_argument("--timeout", default="80m")
-    protobuf = "application/vnd.kubernetes.protobuf"
-    parser.add_argument("--type", default=protobuf, help="what the client sends and reads")
-    parser.add_argument("--out", type=Path, default=Path(".cache/conformance"), help="reports and logs")
-    parser.add_argument("--data", type=Path, help="where the cluster's files stay for the next run")
-    parser.add_argument("--kubeconfig", type=Path, help="a cluster that runs already and has the suite's images")
-    parser.add_argument("--netns", help="the network namespace from which that cluster is reached")
-    options = parser.parse_args()
-    options.out = options.out.resolve()
-    peers = Path(os.environ.get("PEERS", ""))
-    missing = [path for path in ("bin/ginkgo", "bin/e2e.test", "images.tar") if not (peers / path).is_file()]
-    if not os.environ.get("PEERS") or missing:
-        print("PEERS does not name a folder with bin/ginkgo, bin/e2e.test and images.tar", file=sys.stderr)
-        return 2
-    if options.focus:
-        together = apart = options.focus
-    else:
-        names = options.list.read_text().splitlines()
-        together = "|".join(re.escape(name) for name in names if not ALONE.search(name))
-        apart = "|".join(re.escape(name) for name in names if ALONE.search(name))
-    total: collections.Counter[str] = collections.Counter()
-    seconds = 0.0
-    with target(options, peers / "images.tar") as (enter, kubeconfig):
-        for focus, alone in ((together, False), (apart, True)):
-            if focus:
-                began = time.monotonic()
-                count, bad = outcome(run(enter, peers, kubeconfig, focus, options, alone))
-                seconds += time.monotonic() - began
-                total += count
-                print(*bad, sep="\n", end="\n" if bad else "")
-    print(f"{total['passed']} passed, {total['failed']} failed in {seconds:.0f} s")
-    return 1 if total["failed"] or not total["passed"] else 0
+    options = parse_options()
+    out, origin = options.out.resolve(), results.Origin.now("sh tests/conformance.sh --all")
+    names = [] if options.all or options.focus else options.list.read_text().splitlines()
+    focus = [re.escape(name) for name in names] or [options.focus or r"\[Conformance\]"]
+    with cluster(out) as first:
+        reasons = run_all(first.prefix, first.kubeconfig, focus, options.procs, out)
+    reasons |= {name: "it did not run" for name in names if name not in reasons}
+    passed = [name for name, reason in reasons.items() if reason is None]
+    failed = sorted(name for name, reason in reasons.items() if reason is not None)
+    write_names(out / "passed.txt", passed)
+    write_names(out / "failed.txt", failed)
+    for name in failed:
+        print(f"FAIL {name} | {reasons[name]}")
+    print(f"{len(passed)} passed, {len(failed)} failed; see {out}")
+    if options.record:
+        write_names(PASSES, [*PASSES.read_text().splitlines(), *passed])
+        counts = {"passed": len(passed), "failed": len(failed)}
+        results.record("conformance", [results.Figure("Kubernetes 1.34 conformance suite", "tests", counts)], origin)
+        gen_results.run(check=False)
+    return 1 if failed or not passed else 0
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """Sends every case to a real kube-apiserver and records its responses for the Rust tests, which expect the same from
 knarr.
 
-usage: python tests/differential/record.py https://127.0.0.1:16443 ADMIN.crt ADMIN.key > FILE
+usage: python -m tools peer --no-controllers python tests/differential/record.py {server} {cert} {key} > FILE
 
 FILE is rust/knarr-kinds/testdata/verdicts.json. The server needs no controllers; the script creates namespace
 `default` and its ServiceAccount if they are missing.

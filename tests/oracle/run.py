@@ -1,10 +1,10 @@
 """Compare knarr's controllers with a stock kube-controller-manager: the same changes, made through knarr's API on
 hollow nodes, must lead to the same objects.
 
-usage: PEERS=DIR python tests/oracle/run.py [SCENARIO ...]
+usage: python -m tests.oracle.run [SCENARIO ...]
 
-PEERS is where bin/kube-controller-manager (1.34) lies. Needs no root. Prints what differs and exits with 1 where
-something does. Generated names, uids, addresses and times are left out (same.py). scenarios.py lists the changes.
+Needs no root. Prints what differs and exits with 1 where something does. Generated names, uids, addresses and times are
+left out (same.py). scenarios.py lists the changes.
 """
 
 from __future__ import annotations
@@ -17,9 +17,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import scenarios
 from knarr import Client, Cluster
-from same import Dump, difference, dump
+
+from bench.programs import program
+from tests.oracle import scenarios
+from tests.oracle.same import Dump, difference, dump
 
 Scenario = Callable[[scenarios.Space], Awaitable[None]]
 
@@ -92,7 +94,7 @@ async def play(cluster: Cluster, chosen: dict[str, Scenario]) -> dict[str, Dump 
 def main() -> int:
     wanted = sys.argv[1:]
     chosen = {name: scenario for name, scenario in scenarios.ALL.items() if not wanted or name in wanted}
-    binary = Path(os.environ["PEERS"]) / "bin" / "kube-controller-manager"
+    binary = program("kube-controller-manager")
     with Cluster() as cluster:
         cluster.add_nodes(NODES)
         ours = asyncio.run(play(cluster, chosen))

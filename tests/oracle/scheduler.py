@@ -1,10 +1,9 @@
 """Record the decisions of an unmodified kube-scheduler for random clusters, and compare knarr's scheduler with them.
 
-usage: PEERS=DIR python tests/oracle/scheduler.py [--cases 200] [--seed 1] [--out FILE]
+usage: python -m tests.oracle.scheduler [--cases 200] [--seed 1] [--out FILE]
 
-PEERS is where bin/etcd, bin/kube-apiserver and bin/kube-scheduler (1.34) are. Needs no root. Without --out, the
-decisions go to a temporary file, and `cargo test` compares them. rust/knarr-scheduler/testdata/decisions.json was made
-with --out; each run of the Rust tests compares with it.
+Needs no root. Without --out, the decisions go to a temporary file, and `cargo test` compares them.
+rust/knarr-scheduler/testdata/decisions.json was made with --out; each run of the Rust tests compares with it.
 
 kube-scheduler logs the score of every feasible node. Where no node fits, its message is compared.
 """
@@ -12,65 +11,44 @@ kube-scheduler logs the score of every feasible node. Where no node fits, its me
 from __future__ import annotations
 
 import argparse
-import http.client
 import json
 import os
 import re
-import socket
-import ssl
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
-from decisions import NAMESPACES, Object, case
+from bench.http2 import Connection
+from bench.peer import APISERVER, ETCD, SCHEDULER, Peer
+from bench.programs import ROOT
+from tests.oracle.decisions import NAMESPACES, Object, case
 
-ROOT = Path(__file__).resolve().parents[2]
-TOKEN = "oracle"
-DEADLINE_SECONDS = 30.0
+DEADLINE_SECONDS = 120.0
 SEEN_SECONDS = 0.05
 """kube-scheduler handles nodes, pods with a node and pods without one separately. After this time it has seen what was
 created before."""
 SCORE = re.compile(r'"Calculated node\'s final score for pod" pod="([^"]+)" node="([^"]+)" score=(-?\d+)')
 PLURALS = {"Node": "nodes", "Pod": "pods", "Service": "services", "Namespace": "namespaces"}
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
-@contextmanager
-def running(log: Path, *command: str | Path) -> Iterator[None]:
-    with log.open("wb") as out:
-        process = subprocess.Popen(command, stdout=out, stderr=subprocess.STDOUT)
-        try:
-            yield
-        finally:
-            process.terminate()
-            process.wait()
+FLAGS = {
+    ETCD: ["--unsafe-no-fsync"],
+    APISERVER: ["--disable-admission-plugins=ServiceAccount,TaintNodesByCondition"],
+}
 
 
 class Server:
     """A kube-apiserver, spoken to as an administrator."""
 
-    def __init__(self, port: int) -> None:
-        context = ssl.create_default_context()
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-        self.connection = http.client.HTTPSConnection("127.0.0.1", port, context=context, timeout=DEADLINE_SECONDS)
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
 
     def call(self, method: str, path: str, body: Object | None = None) -> tuple[int, Any]:
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}
-        self.connection.request(method, path, None if body is None else json.dumps(body), headers)
-        answer = self.connection.getresponse()
-        content = answer.read()
-        return answer.status, json.loads(content) if content.startswith(b"{") else content
+        code, content = self.connection.request(method, path, b"" if body is None else json.dumps(body).encode())
+        return code, json.loads(content)
 
     def create(self, item: Object) -> None:
         namespace = item["metadata"].get("namespace")
@@ -78,83 +56,22 @@ class Server:
         code, answer = self.call("POST", f"/api/v1{folder}/{PLURALS[item['kind']]}", item)
         assert code == 201, answer
 
-    def wait(self) -> None:
-        end = time.monotonic() + DEADLINE_SECONDS
-        while True:
-            try:
-                if self.call("GET", "/readyz")[0] == 200:
-                    return
-            except OSError:
-                self.connection.close()
-            assert time.monotonic() < end, "kube-apiserver does not become ready"
-            time.sleep(0.2)
-
 
 @contextmanager
-def kubernetes(binaries: Path, folder: Path) -> Iterator[tuple[Server, TextIO]]:
+def kubernetes(folder: Path) -> Iterator[tuple[Server, TextIO]]:
     """etcd, kube-apiserver and kube-scheduler, and the scheduler's log."""
-    store, peer, port = free_port(), free_port(), free_port()
-    key, tokens, kubeconfig, config = (
-        folder / name for name in ("sa.key", "tokens.csv", "kubeconfig", "scheduler.yaml")
-    )
-    subprocess.run(["openssl", "genrsa", "-out", key, "2048"], check=True, capture_output=True)
-    tokens.write_text(f'{TOKEN},admin,admin,"system:masters"\n')
-    cluster = {"server": f"https://127.0.0.1:{port}", "insecure-skip-tls-verify": True}
-    kubeconfig.write_text(
-        json.dumps(
-            {
-                "apiVersion": "v1",
-                "kind": "Config",
-                "clusters": [{"name": "c", "cluster": cluster}],
-                "users": [{"name": "u", "user": {"token": TOKEN}}],
-                "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-                "current-context": "x",
-            }
-        )
-    )
-    config.write_text(
-        json.dumps(
-            {
-                "apiVersion": "kubescheduler.config.k8s.io/v1",
-                "kind": "KubeSchedulerConfiguration",
-                "clientConnection": {"kubeconfig": str(kubeconfig), "qps": 1000, "burst": 1000},
-                "leaderElection": {"leaderElect": False},
-                "percentageOfNodesToScore": 100,
-            }
-        )
-    )
-    log = folder / "kube-scheduler.log"
-    etcd = (
-        f"--data-dir={folder / 'etcd'}",
-        f"--listen-client-urls=http://127.0.0.1:{store}",
-        f"--advertise-client-urls=http://127.0.0.1:{store}",
-        f"--listen-peer-urls=http://127.0.0.1:{peer}",
-        f"--initial-advertise-peer-urls=http://127.0.0.1:{peer}",
-        f"--initial-cluster=default=http://127.0.0.1:{peer}",
-        "--unsafe-no-fsync",
-    )
-    apiserver = (
-        f"--etcd-servers=http://127.0.0.1:{store}",
-        f"--secure-port={port}",
-        "--bind-address=127.0.0.1",
-        f"--cert-dir={folder / 'certificates'}",
-        "--service-account-issuer=https://oracle",
-        f"--service-account-key-file={key}",
-        f"--service-account-signing-key-file={key}",
-        f"--token-auth-file={tokens}",
-        "--authorization-mode=AlwaysAllow",
-        "--service-cluster-ip-range=10.96.0.0/16",
-        "--disable-admission-plugins=ServiceAccount,TaintNodesByCondition",
-        "--endpoint-reconciler-type=none",
-    )
-    with ExitStack() as stack:
-        stack.enter_context(running(folder / "etcd.log", binaries / "etcd", *etcd))
-        stack.enter_context(running(folder / "kube-apiserver.log", binaries / "kube-apiserver", *apiserver))
-        server = Server(port)
-        server.wait()
-        flags = (f"--config={config}", "--secure-port=0", "--vmodule=schedule_one=10")
-        stack.enter_context(running(log, binaries / "kube-scheduler", *flags))
-        yield server, stack.enter_context(log.open())
+    with Peer(folder / "peer", controllers=False, flags=FLAGS).running() as peer:
+        config = {
+            "apiVersion": "kubescheduler.config.k8s.io/v1",
+            "kind": "KubeSchedulerConfiguration",
+            "clientConnection": {"kubeconfig": str(peer.kubeconfig), "qps": 1000, "burst": 1000},
+            "leaderElection": {"leaderElect": False},
+            "percentageOfNodesToScore": 100,
+        }
+        (folder / "scheduler.json").write_text(json.dumps(config))
+        peer.spawn(SCHEDULER, f"--config={folder / 'scheduler.json'}", "--secure-port=0", "--vmodule=schedule_one=10")
+        with peer.connect() as connection, peer.log(SCHEDULER).open() as log:
+            yield Server(connection), log
 
 
 def decide(server: Server, log: TextIO, seed: int) -> Object:
@@ -199,7 +116,7 @@ def main() -> int:
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         out = given.out or Path(folder) / "decisions.json"
-        with kubernetes(Path(os.environ["PEERS"]) / "bin", Path(folder)) as (server, log):
+        with kubernetes(Path(folder)) as (server, log):
             for name, labels in NAMESPACES.items():
                 server.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
             cases = [decide(server, log, seed) for seed in range(given.seed, given.seed + given.cases)]

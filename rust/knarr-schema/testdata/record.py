@@ -1,6 +1,6 @@
 """Record the responses of a real kube-apiserver to sequences of creates, patches, updates and applies.
 
-    python rust/knarr-schema/testdata/record.py https://127.0.0.1:6443 admin.crt admin.key
+    python -m tools peer --no-controllers python rust/knarr-schema/testdata/record.py {server} {cert} {key}
 
 Writes transcripts.json in the same folder. The Rust tests repeat each step on the recorded object before it, and
 must get the recorded object, managedFields or error. Use a kube-apiserver without controllers, so that nothing else

@@ -1,6 +1,6 @@
 """Record how a real kube-apiserver prints objects: its Table responses, including the complete objects.
 
-    python rust/knarr-schema/testdata/record_tables.py https://127.0.0.1:6443 admin.crt admin.key
+    python -m tools peer --no-controllers python rust/knarr-schema/testdata/record_tables.py {server} {cert} {key}
 
 Creates objects in namespace `tables` and some cluster-scoped ones, writes knarr-kinds/testdata/tables.json, and
 removes the objects. `now` is the time of the response, from which the ages are computed.

@@ -68,13 +68,12 @@ def introduced(composed: Composed, client: Client) -> Client:
     assert code == 200 and GROUP not in [group["name"] for group in groups["groups"]]
     assert client("GET", PATH)[0] == 404
     seen: list[bytes] = []
-    client.connection.watch("/api/v1/namespaces/bench/serviceaccounts?watch=1", seen.append)
+    watch = client.connection.watch("/api/v1/namespaces/bench/serviceaccounts?watch=1", seen.append)
     assert composed.ask(f"add {FILE}") == "added"
-    before = len(seen)
     body = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "other"}}
     assert client("POST", "/api/v1/namespaces/bench/serviceaccounts", body)[0] == 201
-    client.connection.idle(0.3)
-    assert len(seen) > before, "a watch of another kind ended when the kind came"
+    client.connection.until(lambda: watch.ended or b'"name":"other"' in b"".join(seen))
+    assert not watch.ended, "a watch of another kind ended when the kind came"
     return client
 
 
@@ -148,7 +147,7 @@ def test_table_and_watch(client: Client) -> None:
     assert [column["name"] for column in table["columnDefinitions"]] == ["Name", "Schedule", "Suspend", "Active", "Age"]
     assert table["rows"][0]["cells"][:4] == ["nightly", "0 3 * * *", False, 0]
     assert client("DELETE", f"{PATH}/nightly")[0] == 200
-    client.connection.idle(0.3)
+    client.connection.until(lambda: b"".join(seen).count(b"\n") >= 2)
     events = [json.loads(line) for line in b"".join(seen).splitlines()]
     assert [(event["type"], event["object"]["metadata"]["name"]) for event in events] == [
         ("ADDED", "nightly"),
@@ -189,8 +188,7 @@ def test_a_removed_kind_is_gone_whole(client: Client, composed: Composed) -> Non
     assert f"apis/{GROUP}/v1" in client("GET", "/openapi/v3")[1]["paths"]
     watch = client.connection.watch(f"{PATH}?watch=1", lambda data: None)
     assert composed.ask(f"remove {GROUP} v1 cronjobs") == "removed"
-    client.connection.idle(0.3)
-    assert watch.ended, "nothing would come any more, and the client would not know"
+    client.connection.until(lambda: watch.ended)  # or the client would wait for events that never come
     assert client("GET", PATH)[0] == 404
     assert client("GET", f"/apis/{GROUP}")[0] == 404
     assert GROUP not in [group["name"] for group in client("GET", "/apis")[1]["groups"]]

@@ -1,0 +1,3 @@
+module kload
+
+go 1.24.0

@@ -1,0 +1,249 @@
+// kload sends one kind of request to a Kubernetes API server as fast as it responds. It decodes no response, so that the
+// client takes little of the CPU time that it shares with the server. bench/rates.py builds and runs it.
+//
+//	kload -server URL -pki DIR [flags] create|get|list|patch|lease|watch
+//
+// After its preparation it prints "ready" and waits for a line. After the work it prints the result as JSON, and waits for
+// the end of its input. So the caller can read the CPU time of the work alone. Any failed request ends it.
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	connections = 4
+	podsInUse   = 1000 // get and patch use the first of the created pods
+	leaseCount  = 2000
+	jsonType    = "application/json"
+)
+
+var (
+	server    = flag.String("server", "", "URL of the API server")
+	pki       = flag.String("pki", "", "directory with ca.crt, admin.crt and admin.key")
+	namespace = flag.String("namespace", "", "an existing namespace")
+	pod       = flag.String("pod", "", "create: a pod as JSON, with NAME in place of its name")
+	prefix    = flag.String("prefix", "p", "start of the names of pods")
+	requests  = flag.Int("requests", 1000, "number of requests; watch: of created objects")
+	inFlight  = flag.Int("in-flight", 32, "requests in progress at once")
+	watchers  = flag.Int("watchers", 200, "watch: number of watches")
+
+	clients  [connections]*http.Client
+	reopened atomic.Int64 // watches that the server closed
+)
+
+// A workload prepares, and returns the measured work. That returns the number of requests, items or events.
+var workloads = map[string]func() func() int{
+	"create": create, "get": get, "list": list, "patch": patch, "lease": lease, "watch": watch,
+}
+
+func main() {
+	log.SetFlags(0)
+	flag.Parse()
+	prepare, known := workloads[flag.Arg(0)]
+	if !known {
+		log.Fatalf("error: unknown workload %q", flag.Arg(0))
+	}
+	connect()
+	work := prepare()
+	input := bufio.NewReader(os.Stdin)
+	fmt.Println("ready")
+	must(input.ReadString('\n'))
+	began := time.Now()
+	count := work()
+	result := map[string]any{"count": count, "seconds": time.Since(began).Seconds(), "reopened": reopened.Load()}
+	fmt.Println(string(must(json.Marshal(result))))
+	must(io.Copy(io.Discard, input))
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		log.Fatalf("error: %v", err)
+	}
+	return value
+}
+
+func connect() {
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(must(os.ReadFile(filepath.Join(*pki, "ca.crt"))))
+	admin := must(tls.LoadX509KeyPair(filepath.Join(*pki, "admin.crt"), filepath.Join(*pki, "admin.key")))
+	for i := range clients {
+		config := &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{admin}}
+		// kube-apiserver would compress large lists, which knarr does not.
+		transport := &http.Transport{TLSClientConfig: config, ForceAttemptHTTP2: true, DisableCompression: true}
+		clients[i] = &http.Client{Transport: transport}
+		call(i, new(bytes.Buffer), "GET", "/version", "", "")
+	}
+}
+
+// open sends a request on the worker's connection, and returns the body of its response.
+func open(worker int, method, path, contentType, body string) io.ReadCloser {
+	request := must(http.NewRequest(method, *server+path, strings.NewReader(body)))
+	request.Header.Set("Accept", jsonType)
+	if contentType != "" {
+		request.Header.Set("Content-Type", contentType)
+	}
+	response := must(clients[worker%connections].Do(request))
+	if response.StatusCode >= 300 {
+		log.Fatalf("error: %s %s: %s: %s", method, path, response.Status, must(io.ReadAll(response.Body)))
+	}
+	return response.Body
+}
+
+// call is open, and reads the whole response into the buffer.
+func call(worker int, buffer *bytes.Buffer, method, path, contentType, body string) []byte {
+	response := open(worker, method, path, contentType, body)
+	defer response.Close()
+	buffer.Reset()
+	must(buffer.ReadFrom(response))
+	return buffer.Bytes()
+}
+
+// A caller sends a request. Its response is valid until the next call.
+type caller func(method, path, contentType, body string) []byte
+
+// parallel runs the operations 0 to count-1, and returns count.
+func parallel(count int, operation func(number int, send caller)) int {
+	var next atomic.Int64
+	var workers sync.WaitGroup
+	for worker := range *inFlight {
+		workers.Add(1)
+		go func() {
+			defer workers.Done()
+			var buffer bytes.Buffer
+			send := func(method, path, contentType, body string) []byte {
+				return call(worker, &buffer, method, path, contentType, body)
+			}
+			for number := int(next.Add(1)) - 1; number < count; number = int(next.Add(1)) - 1 {
+				operation(number, send)
+			}
+		}()
+	}
+	workers.Wait()
+	return count
+}
+
+func repeated(operation func(number int, send caller)) func() int {
+	return func() int { return parallel(*requests, operation) }
+}
+
+func corePath(resource string) string { return "/api/v1/namespaces/" + *namespace + "/" + resource }
+
+func podName(number int) string { return fmt.Sprintf("%s-%06d", *prefix, number) }
+
+// resourceVersion returns the first one in a JSON text.
+func resourceVersion(text []byte) string {
+	_, rest, _ := bytes.Cut(text, []byte(`"resourceVersion":"`))
+	version, _, _ := bytes.Cut(rest, []byte(`"`))
+	return string(version)
+}
+
+func create() func() int {
+	return repeated(func(number int, send caller) {
+		send("POST", corePath("pods"), jsonType, strings.Replace(*pod, "NAME", podName(number), 1))
+	})
+}
+
+func get() func() int {
+	return repeated(func(number int, send caller) { send("GET", corePath("pods/"+podName(number%podsInUse)), "", "") })
+}
+
+func list() func() int {
+	var items atomic.Int64
+	return func() int {
+		parallel(*requests, func(_ int, send caller) {
+			response := send("GET", corePath("pods?resourceVersion=0"), "", "")
+			items.Add(int64(bytes.Count(response, []byte(`"uid":`)))) // a pod without owners has one
+		})
+		return int(items.Load())
+	}
+}
+
+func patch() func() int {
+	return repeated(func(number int, send caller) {
+		body := fmt.Sprintf(`{"status":{"phase":"Running","message":"m%d"}}`, number)
+		send("PATCH", corePath("pods/"+podName(number%podsInUse)+"/status"), "application/strategic-merge-patch+json", body)
+	})
+}
+
+func lease() func() int {
+	path := "/apis/coordination.k8s.io/v1/namespaces/" + *namespace + "/leases"
+	var versions [leaseCount]string
+	var locks [leaseCount]sync.Mutex
+	renewed := func(index int) string {
+		return fmt.Sprintf(`{"apiVersion":"coordination.k8s.io/v1","kind":"Lease",`+
+			`"metadata":{"name":"l-%d","resourceVersion":%q},`+
+			`"spec":{"holderIdentity":"h","leaseDurationSeconds":40,"renewTime":%q}}`,
+			index, versions[index], time.Now().UTC().Format("2006-01-02T15:04:05.000000Z"))
+	}
+	parallel(leaseCount, func(index int, send caller) {
+		versions[index] = resourceVersion(send("POST", path, jsonType, renewed(index)))
+	})
+	return repeated(func(number int, send caller) {
+		index := number % leaseCount
+		locks[index].Lock()
+		defer locks[index].Unlock()
+		versions[index] = resourceVersion(send("PUT", fmt.Sprintf("%s/l-%d", path, index), jsonType, renewed(index)))
+	})
+}
+
+func watch() func() int {
+	run := fmt.Sprint(time.Now().UnixNano()) // the watches see only the objects of this run
+	path := corePath("configmaps?labelSelector=run%3D" + run)
+	start := resourceVersion(call(0, new(bytes.Buffer), "GET", path, "", ""))
+	var watching sync.WaitGroup
+	for worker := range *watchers {
+		from := func(version string) io.ReadCloser {
+			return open(worker, "GET", path+"&watch=1&resourceVersion="+version, "", "")
+		}
+		stream := from(start)
+		watching.Add(1)
+		go func() {
+			defer watching.Done()
+			receive(stream, start, from)
+		}()
+	}
+	return func() int {
+		parallel(*requests, func(number int, send caller) {
+			send("POST", corePath("configmaps"), jsonType, fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap",`+
+				`"metadata":{"name":"w-%s-%d","labels":{"run":%q}},"data":{"key":"value"}}`, run, number, run))
+		})
+		watching.Wait()
+		return *requests * *watchers
+	}
+}
+
+// receive reads one event for each created object. If the server closes the watch, it resumes after the last event.
+func receive(stream io.ReadCloser, version string, from func(version string) io.ReadCloser) {
+	lines := bufio.NewReaderSize(stream, 64<<10)
+	for events := 0; events < *requests; {
+		line, err := lines.ReadSlice('\n')
+		switch {
+		case err != nil:
+			reopened.Add(1)
+			stream.Close()
+			stream = from(version)
+			lines.Reset(stream)
+		case bytes.HasPrefix(line, []byte(`{"type":"ADDED"`)):
+			version = resourceVersion(line)
+			events++
+		default:
+			log.Fatalf("error: unexpected event: %s", line)
+		}
+	}
+}

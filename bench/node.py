@@ -1,0 +1,42 @@
+"""A cluster of one machine with real containers: its memory and CPU time while idle, and how soon a pod is Ready."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from bench import peer, processes
+from bench.isolation import isolated
+from bench.latency import ready_seconds
+from bench.programs import program
+from bench.results import Figure, column
+from bench.sides import Knarr
+
+# how long to wait after a start until the processes are idle, and how long to measure then
+CALM_SECONDS, IDLE_SECONDS = 10, 15
+
+
+def measure(directory: Path) -> list[Figure]:
+    for name in (*peer.CONTROL_PLANE, peer.KUBELET, peer.PROXY, "kubectl"):
+        program(name)
+    return isolated(measure_here, directory)
+
+
+def measure_here(directory: Path) -> list[Figure]:
+    figures = []
+    for make in (peer.Peer, Knarr):
+        with make(directory / make.name).running(node=True) as side:
+            time.sleep(CALM_SECONDS)
+            control, node = side.control(), side.node()
+            rows = [
+                (
+                    "idle CPU of control plane and node",
+                    "% of a core",
+                    processes.idle_share(control + node, IDLE_SECONDS) * 100,
+                ),
+                ("idle memory of the control plane", "MB", processes.resident_bytes(control) / processes.MB),
+                ("idle memory of the node", "MB", processes.resident_bytes(node) / processes.MB),
+                ("pod from `kubectl apply` until Ready", "s", ready_seconds(side)),
+            ]
+            figures += column(side.name, rows)
+    return figures

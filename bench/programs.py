@@ -1,0 +1,25 @@
+"""The programs that knarr is compared and tested with. tests/program.sh installs those that are missing."""
+
+from __future__ import annotations
+
+import subprocess
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+
+
+@cache
+def program(name: str) -> Path:
+    """A program of Kubernetes or etcd. Raises CalledProcessError if it cannot be installed."""
+    return _printed_path("tests/program.sh", name)
+
+
+@cache
+def go() -> Path:
+    return _printed_path("tests/go.sh")
+
+
+def _printed_path(script: str, *arguments: str) -> Path:
+    done = subprocess.run(["sh", ROOT / script, *arguments], stdout=subprocess.PIPE, text=True, check=True)
+    return Path(done.stdout.strip())

@@ -1,0 +1,97 @@
+"""Builds stand-ins for the images that Kubernetes' conformance tests name, as one OCI archive and without a registry.
+
+usage: python -m tests.conformance.images DEBIAN_ROOT OUT.tar      (tests/conformance.sh runs it)
+
+agnhost and nonewprivs are Kubernetes' own programs. The other images have only what the tests use: busybox serves the
+pages of httpd and nginx, and Debian provides dig and curl. Names and tags: test/utils/image/manifest.go of Kubernetes.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import tarfile
+import tempfile
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from knarr.agent.containerd import pause_archive
+from knarr.cluster.pki import ensure_authority
+from knarr.kits.oci import add_directory, add_file, add_link
+
+from bench.programs import program
+from deploy.images.build import busybox_files, find_busybox
+
+Fill = Callable[[tarfile.TarFile], None]
+
+PREFIX = "registry.k8s.io/e2e-test-images"
+UNUSED = re.compile(r"(usr/share/(doc|man|locale|info)|var/cache/apt|var/lib/apt/lists|dev|proc|sys)/")
+HTDOCS = "usr/local/apache2/htdocs"
+
+
+def files(contents: Mapping[str, bytes], mode: int = 0o644) -> Fill:
+    def fill(tar: tarfile.TarFile) -> None:
+        for name, data in contents.items():
+            add_file(tar, name, data, mode)
+
+    return fill
+
+
+def debian_files(root: Path) -> Fill:
+    def fill(tar: tarfile.TarFile) -> None:
+        for path in sorted(root.rglob("*")):
+            name = str(path.relative_to(root))
+            if not UNUSED.match(name):
+                tar.add(path, name, recursive=False)
+
+    return fill
+
+
+def agnhost_files(debian: Path) -> Fill:
+    """What test/images/agnhost/Dockerfile adds. Tests check the user and the groups by number."""
+    user = b"user-defined-in-image:x:1000:1000::/tmp:/bin/sh\n"
+    groups = b"user-defined-in-image:x:1000:\ngroup-defined-in-image:x:50000:user-defined-in-image\n"
+    with tempfile.TemporaryDirectory() as scratch:  # `agnhost porter` serves TLS with any certificate
+        ensure_authority(Path(scratch))
+        certificate, key = (Path(scratch, name).read_bytes() for name in ("ca.crt", "ca.key"))
+    contents = {
+        "etc/passwd": (debian / "etc/passwd").read_bytes() + user,
+        "etc/group": (debian / "etc/group").read_bytes() + groups,
+        "localhost.crt": certificate,
+        "localhost.key": key,
+    }
+
+    def fill(tar: tarfile.TarFile) -> None:
+        add_file(tar, "agnhost", program("agnhost").read_bytes())
+        add_link(tar, "agnhost-2", "agnhost")
+        add_directory(tar, "uploads", 0o777)
+        files(contents)(tar)
+
+    return fill
+
+
+def build(debian_root: Path, out: Path) -> None:
+    archive = pause_archive("registry.k8s.io/pause:3.10.1")
+    debian = archive.layer(debian_files(debian_root))
+    agnhost = [debian, archive.layer(agnhost_files(debian_root))]
+    # Busybox's shell drops environment variables whose names are no identifiers, and tests print such variables.
+    shell = archive.layer(files({"bin/sh": Path("/bin/bash-static").read_bytes()}, 0o755))
+    busybox = [archive.layer(busybox_files(Path(find_busybox() or "busybox"))), shell]
+    page = archive.layer(files({f"{HTDOCS}/index.html": b"<html><body><h1>It works!</h1></body></html>\n"}))
+    setuid = archive.layer(files({"usr/local/bin/nnp": program("nonewprivs").read_bytes()}, 0o6755))
+
+    archive.image(f"{PREFIX}/agnhost:2.56", agnhost, Entrypoint=["/agnhost"], Cmd=["pause"])
+    archive.image(f"{PREFIX}/busybox:1.37.0-1", busybox, Cmd=["sh"])
+    archive.image(f"{PREFIX}/jessie-dnsutils:1.7", [debian], Cmd=["bash"])
+    archive.image(f"{PREFIX}/nonewprivs:1.3", [*busybox, setuid], Cmd=["nnp"])
+    for name in ("httpd:2.4.38-4", "httpd:2.4.39-4", "nginx:1.14-4", "nginx:1.15-4"):
+        archive.image(f"{PREFIX}/{name}", [*busybox, page], Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
+    for name in ("kitten", "nautilus"):
+        data = archive.layer(files({"data.json": json.dumps({"image": f"{name}.jpg"}).encode()}))
+        archive.image(f"{PREFIX}/{name}:1.7", [*agnhost, data], Entrypoint=["/agnhost"], Cmd=["test-webserver"])
+    archive.write(out)
+
+
+if __name__ == "__main__":
+    build(*map(Path, sys.argv[1:]))
