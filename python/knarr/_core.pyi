@@ -286,6 +286,16 @@ class Gateway:
     def set_metrics(self, name: str, text: str) -> None:
         """Show `text` (in Prometheus' format) at /metrics. It replaces earlier text with the same name."""
 
+    def review_token(self, token: str, audiences: Sequence[str]) -> tuple[User, list[str]] | None:
+        """The user of a service-account token and its matching audiences; None if it is not valid."""
+
+    def authorize(self, user: AnyUser, attributes: dict[str, str | None]) -> tuple[bool, str]:
+        """Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
+        name."""
+
+    def rules_for(self, user: AnyUser, namespace: str) -> list[dict[str, list[str]]]:
+        """The PolicyRules that RBAC grants a user in a namespace, without empty fields."""
+
     def sign_token(self, claims: bytes) -> str:
         """Sign the claims (a JSON object) as a service-account token, ES256."""
 

@@ -33,7 +33,7 @@ from .images import Images
 from .listening import listening
 from .logs import rotate
 from .machine import check_reserved, unreserved
-from .node import NODES, STATUS_TASK, NodeStatus, pod_cidrs
+from .node import NODES, STATUS_TASK, NodeStatus
 from .objects import SERVICES, Objects, Tokens
 from .observed import Rejection
 from .pleg import Pleg
@@ -268,7 +268,7 @@ class Agent:
         if config.runtime == "hollow":
             from .runtime.hollow import HollowRuntime
 
-            return HollowRuntime(config.cluster_cidr, config.node_name, self._annotations)
+            return HollowRuntime(config.pod_cidr or config.cluster_cidr, config.node_name, self._annotations)
         if config.runtime == "docker":
             from .docker import start
 
@@ -322,7 +322,7 @@ class Agent:
     def _network_missing(self) -> str:
         if not self.config.own_network or self._cidrs:
             return ""
-        if pod_cidrs(self.node.node):
+        if self.node.pod_ranges():
             return "container runtime network not ready: the pod network is not configured yet"
         why = "no pod CIDR is left for this node" if self.node.lacks_range() else "the node has no pod CIDR yet"
         return f"container runtime network not ready: {why}"
@@ -338,8 +338,8 @@ class Agent:
             self.recorder.node("Normal", "CIDRNotAvailable", f"Node {name} status is now: CIDRNotAvailable")
 
     def _take_pod_cidrs(self) -> None:
-        """Make the pod network for the ranges that the Node has."""
-        config, cidrs = self.config, pod_cidrs(self.node.node)
+        """Make the pod network for the ranges of this node."""
+        config, cidrs = self.config, self.node.pod_ranges()
         if not cidrs or cidrs == self._cidrs:
             return
         masquerade.load(config.bridge, cidrs, config.cluster_cidr)

@@ -26,7 +26,8 @@ class AgentConfig:
     cri_endpoint: "" starts and supervises a containerd below data_dir; otherwise
     "unix:///path" of a runtime that is used as it is (its CNI configuration too).
     cluster_dns: addresses written into resolv.conf of ClusterFirst pods, () for none.
-    cluster_cidr: where all pods of the cluster are; this node's own range is its Node's spec.podCIDR.
+    cluster_cidr: where all pods of the cluster are; this node's own range is its Node's spec.podCIDR, unless
+    pod_cidr names one.
     port: where the node server listens (registered in the Node's daemonEndpoints), 0: none is started.
     tls_cert, tls_key, client_ca: files of that server.
     labels: the Node has them whenever the agent starts. taints: a new Node begins with them (key, value, effect).
@@ -50,6 +51,7 @@ class AgentConfig:
     cluster_dns: tuple[str, ...] = ()
     cluster_domain: str = "cluster.local"
     cluster_cidr: str = "10.244.0.0/16"
+    pod_cidr: str = ""
     bridge: str = "knarr0"
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
     port: int = 10250

@@ -199,9 +199,13 @@ class NodeStatus:
         self._deleted = True
         self._lease = None
 
+    def pod_ranges(self) -> tuple[str, ...]:
+        """The ranges of this node's pods: the configured one, or those of the Node."""
+        return (self._config.pod_cidr,) if self._config.pod_cidr else pod_cidrs(self.node)
+
     def lacks_range(self) -> bool:
         """Whether the cluster had no range of pod addresses left for this node."""
-        return self._config.own_network and self.registered.is_set() and not pod_cidrs(self.node)
+        return self._config.own_network and self.registered.is_set() and not self.pod_ranges()
 
     async def read(self) -> None:
         """Fetch the object. If the server does not respond, the known state stays."""

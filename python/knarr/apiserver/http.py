@@ -44,8 +44,9 @@ class Request:
     headers: Mapping[str, str]
     body: bytes
 
-    def object(self, api_version: str, kind: str) -> Object:
-        """The body as an object of this kind. Raises StatusError (400, 415) for anything else."""
+    def object(self, api_version: str, kind: str, *older: str) -> Object:
+        """The body as an object of this kind. older: other apiVersions to accept. Raises StatusError (400, 415) for
+        anything else."""
         content_type = self.headers.get("content-type", JSON).split(";")[0].strip()
         try:
             if content_type == PROTOBUF:
@@ -61,7 +62,7 @@ class Request:
         if not isinstance(value, dict):
             raise StatusError.bad_request("the body of the request is not an object")
         version, found = value.get("apiVersion") or api_version, value.get("kind") or kind
-        if found != kind or version != api_version:
+        if found != kind or version not in (api_version, *older):
             short = str(version).rpartition("/")[2]
             raise StatusError.bad_request(
                 f'{found} in version "{short}" cannot be handled as a {kind}: no kind "{found}" is registered for '

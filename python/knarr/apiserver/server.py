@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr import _core
+from knarr._released import earlier_order
 from knarr.admission import all_plugins
 from knarr.apiserver import routes
 from knarr.apiserver.definitions import Definitions
@@ -36,6 +37,7 @@ ISSUER = "https://kubernetes.default.svc.cluster.local"
 SELF = ("system:apiserver", ["system:masters", "system:authenticated"])
 
 
+@earlier_order(5, "fsync", when=lambda value: isinstance(value, int))
 @dataclass(frozen=True, slots=True)
 class Options:
     """One server of a cluster. pki_dir contains the ca, apiserver, kubelet-client and sa files (.crt, .key).
@@ -235,6 +237,10 @@ class ApiServer:
         self.plurals.update({(kind.group, kind.kind): kind.plural for kind in kinds})
         self.generation += 1
 
+    def add_kind(self, kind: Kind) -> None:
+        """`add_kinds` with one kind."""
+        self.add_kinds(kind)
+
     def restrict_kind(self, group: str, plural: str, verbs: Iterable[str]) -> None:
         """Show only these verbs of a kind in discovery."""
         self.kinds = [
@@ -266,9 +272,8 @@ class ApiServer:
         exceptions."""
 
         def handle(asked: Any) -> tuple[int, str, bytes, Mapping[str, str]]:
-            user = asked.user
             request = Request(
-                user=User(user.name, user.uid, tuple(user.groups), {k: tuple(v) for k, v in user.extra.items()}),
+                user=_user(asked.user),
                 method=asked.method,
                 path=asked.path,
                 params=asked.params,
@@ -284,6 +289,30 @@ class ApiServer:
             return answer.code, answer.content_type, answer.body, answer.headers
 
         return handle
+
+    def authenticate(self, token: str, audiences: list[str]) -> tuple[User | None, list[str], str]:
+        """Check a ServiceAccount token. Returns (user, matching audiences, "") or (None, [], error)."""
+        reviewed = self.gateway.review_token(token, audiences)
+        return (None, [], "invalid bearer token") if reviewed is None else (_user(reviewed[0]), reviewed[1], "")
+
+    def authorize(self, user: User, attributes: Mapping[str, Any]) -> tuple[bool, str]:
+        """Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
+        name."""
+        return self.gateway.authorize(user, dict(attributes))
+
+    def rules_for(self, user: User, namespace: str) -> tuple[list[Object], list[Object], bool]:
+        """What RBAC grants a user in a namespace: (rules on resources, rules on paths, whether they are incomplete)."""
+        rules: list[Object] = self.gateway.rules_for(user, namespace)
+        paths = [rule for rule in rules if "nonResourceURLs" in rule]
+        return [rule for rule in rules if "nonResourceURLs" not in rule], paths, False
+
+    def sign_token(self, claims: Object) -> str:
+        """A ServiceAccount token with these claims."""
+        return self.gateway.sign_token(json.dumps(claims, separators=(",", ":")).encode())
+
+
+def _user(user: _core.User) -> User:
+    return User(user.name, user.uid, tuple(user.groups), {key: tuple(values) for key, values in user.extra.items()})
 
 
 def _known(document: bytes) -> Object:

@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from knarr._released import earlier_form
+
 if TYPE_CHECKING:
     from knarr.controllers.runtime.declare import Controller
 
@@ -53,6 +55,7 @@ NAMES = (
 __all__ = ["NAMES", "load"]
 
 
+@earlier_form(lambda names=None: load(names))
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """The declarations of these controllers (None: all). Controllers that are not knarr's own are given as
     declarations. Raises ValueError for an unknown name."""

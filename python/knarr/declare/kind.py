@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, Literal
 
+from knarr._released import earlier_order
 from knarr.declare.columns import AGE, NAME, Column
 from knarr.declare.json import Node, Nodes
 from knarr.declare.plugins import Plugin
@@ -64,6 +65,7 @@ class Scale:
     labels: bool = False
 
 
+@earlier_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Subresource:
     """A subresource. verbs: without any, a built-in kind's subresource has those of Kubernetes, and its body. body:
@@ -161,6 +163,10 @@ def _naming(value: Any, kind: str) -> Any:
     return value
 
 
+@earlier_order(
+    24, "allocations", "storage", "create_on_update", "unconditional_update", "graceful", "dependents", "virtual",
+    "hooks", when=lambda value: not isinstance(value, str),
+)  # fmt: skip
 @dataclass(frozen=True)
 class Kind:
     """A complete kind. Most fit on one screen; docs/kinds.md explains each field. For a kind of Kubernetes, only the
@@ -177,6 +183,9 @@ class Kind:
     another kind's subresource (group, plural, subresource), and nothing is stored. renewed: the path of a time that
     clients renew again and again; except for the rule about its format, no rule may depend on it. custom: the kind has
     a schema instead of a type. deprecation: the warning for clients that use this version.
+
+    graceful and allocations are short for the behaviors `pod` (deletion with a grace period) and `service` (cluster IPs
+    and node ports are allocated). A kind has one behavior, so it cannot have both.
     """
 
     group: str
@@ -219,6 +228,15 @@ class Kind:
     deprecation: str = ""
     list_kind: str = ""
     hooks: Mapping[str, Callable[..., Any]] = field(default_factory=dict)
+    allocations: tuple[tuple[str, str], ...] = ()
+    graceful: bool = False
+
+    def _behavior(self) -> str:
+        """Raises ValueError if the fields name more than one."""
+        names = {self.behavior, "pod" if self.graceful else "", "service" if self.allocations else ""} - {""}
+        if len(names) > 1:
+            raise ValueError(f"{self.kind} can have one behavior, not {' and '.join(sorted(names))}")
+        return names.pop() if names else ""
 
     def type_rules(self) -> Iterable[TypeRules]:
         """Every TypeRules below this kind, each once.
@@ -283,8 +301,8 @@ class Kind:
             "virtualKind": self.virtual,
             "description": self.description,
         }
-        if self.behavior:
-            out["behavior"] = {"name": self.behavior, "settings": dict(settings)}
+        if behavior := self._behavior():
+            out["behavior"] = {"name": behavior, "settings": dict(settings)}
         if self.creates:
             out["creates"] = dict(zip(("group", "plural", "subresource"), self.creates, strict=True))
         if self.storage:

@@ -9,7 +9,7 @@ the rules, which is Kubernetes' order.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from knarr.declare.json import Node, Nodes, node
@@ -173,7 +173,38 @@ def altered(*steps: Node, rules: Nodes) -> Node:
 
 def native(rule: str, **arguments: Any) -> Node:
     """A rule written in Rust (rust/knarr-kinds), with its arguments."""
+    if rule in _RENAMED and not arguments:
+        return _RENAMED[rule]()
     return node("rule", "native", name=rule, with_=arguments or None)
+
+
+def _headless(type_: str) -> Node:
+    return fail("invalid", f"may not be set to 'None' for {type_} services", report="clusterIPs[0]", value="None")
+
+
+def _finalizer() -> Node:
+    standard = any_of(contains("", "/"), is_value("", "kubernetes", "orphan", "foregroundDeletion"))
+    unqualified = fail("invalid", "name is neither a standard finalizer name nor is it fully qualified")
+    return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
+
+
+# native rules as the first release named them, without arguments
+_RENAMED: dict[str, Callable[[], Node]] = {
+    "containerResources": lambda: native("resources"),
+    "envFieldRef": lambda: native("fieldRef"),
+    "envResourceRef": lambda: native("resourceFieldRef"),
+    "finalizerName": _finalizer,
+    "finalizerNames": lambda: native("finalizers"),
+    "headlessLoadBalancer": lambda: _headless("LoadBalancer"),
+    "headlessNodePort": lambda: _headless("NodePort"),
+    "podNameWarning": lambda: native("nameWarning", becomes="the Pod's hostname"),
+    "podResources": lambda: native("resources", pod=True),
+    "strategyType": lambda: native("strategyType", types=["Recreate", "RollingUpdate"]),
+    "templateLabelsOfMap": lambda: native("templateLabels", map=True),
+    "volumeFieldRef": lambda: native("fieldRef", volume=True),
+    "volumeResourceRef": lambda: native("resourceFieldRef", volume=True),
+    "workloadNameWarning": lambda: native("nameWarning", becomes="Pod names and hostnames"),
+}
 
 
 # Conditions. A place is a dotted path from the current value; `$` begins at the current type, `$$` at its caller;

@@ -12,6 +12,9 @@ def overwrite(path: str, value: Any, *, when: Node | None = None) -> Node:
     return {**node("step", "set", path=path, when=when), "value": value}
 
 
+set_to = overwrite  # its name in the first release
+
+
 def clear(path: str, *, when: Node | None = None) -> Node:
     """Remove."""
     return node("step", "clear", path=path, when=when)

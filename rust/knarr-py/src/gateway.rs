@@ -10,7 +10,9 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
+use knarr_authz::{Attributes, Decision, Target};
 use knarr_base::{BoxFuture, Term, User};
+use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
 use knarr_gateway::cold::{ColdHandler, ColdReply, ColdRequest};
 use knarr_gateway::flow::FlowLimits;
@@ -426,6 +428,59 @@ impl Gateway {
     /// Show `text` (in Prometheus' format) at /metrics. It replaces earlier text with the same name.
     fn set_metrics(&self, name: String, text: String) {
         self.texts.lock().insert(name, text);
+    }
+
+    /// The user of a service-account token and its matching audiences; None if it is not valid.
+    fn review_token(&self, py: Python<'_>, token: &str, audiences: Vec<String>) -> Option<(PyUser, Vec<String>)> {
+        let core = &self.core;
+        let reviewed = py.detach(|| core.tokens.review(token, &audiences, core.now(), &StoredObjects(&core.machinery)));
+        reviewed.map(|(user, audiences)| (PyUser(user), audiences))
+    }
+
+    /// Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
+    /// name.
+    fn authorize(
+        &self,
+        user: &Bound<'_, PyAny>,
+        attributes: BTreeMap<String, Option<String>>,
+    ) -> PyResult<(bool, String)> {
+        let user = user_of(user)?;
+        let text = |key: &str| attributes.get(key).and_then(Option::as_deref).unwrap_or_default();
+        let target = match text("path") {
+            "" => Target::Resource {
+                group: text("group"),
+                resource: text("resource"),
+                subresource: text("subresource"),
+                namespace: text("namespace"),
+                name: text("name"),
+                node_name: None,
+            },
+            path => Target::Path(path),
+        };
+        let attributes = Attributes { verb: text("verb"), target };
+        Ok(match self.core.authorizer.authorize(&user, &attributes) {
+            Decision::Allowed => (true, self.core.authorizer.explain(&user, &attributes).unwrap_or_default()),
+            Decision::Denied(reason) => (false, reason),
+        })
+    }
+
+    /// The PolicyRules that RBAC grants a user in a namespace, without empty fields.
+    fn rules_for(
+        &self,
+        user: &Bound<'_, PyAny>,
+        namespace: &str,
+    ) -> PyResult<Vec<BTreeMap<&'static str, Vec<String>>>> {
+        let rules = self.core.authorizer.rules_for(&user_of(user)?, namespace).into_iter().map(|rule| {
+            let fields = [
+                ("verbs", rule.verbs),
+                ("apiGroups", rule.groups),
+                ("resources", rule.resources),
+                ("resourceNames", rule.names),
+                ("nonResourceURLs", rule.urls),
+            ];
+            fields.into_iter().filter(|(_, values)| !values.is_empty()).collect()
+        });
+        Ok(rules.collect())
     }
 
     /// Sign the claims (a JSON object) as a service-account token, ES256.

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
+from knarr._released import earlier_order
+
 __all__ = [
     "CgroupDriver",
     "Container",
@@ -176,6 +178,11 @@ class SandboxSpec:
     runtime_handler: str = ""
 
 
+@earlier_order(
+    3, "image_name", "command", "args", "working_dir", "env", "mounts", "devices", "labels", "annotations", "log_path",
+    "stdin", "stdin_once", "tty", "limits", "security", "namespaces",
+    when=lambda value: value not in ("main", "init", "sidecar"),
+)  # fmt: skip
 @dataclass(frozen=True)
 class ContainerSpec:
     """role: an init container is expected to end before others begin, a sidecar to outlive them."""

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
+from knarr._released import earlier_order
+
 from ..env import Sources
 
 
@@ -36,6 +38,11 @@ ClaimedVolume = Callable[[str], Awaitable[Mapping[str, Any]]]
 """Name of a claim -> its PersistentVolume. Raises VolumeError."""
 
 
+async def _no_volume(claim: str) -> Mapping[str, Any]:
+    raise VolumeError(f"the volume of claim {claim} is unknown")
+
+
+@earlier_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
     """The inputs of a volume. sources(): the current objects. volumes_dir: where this node keeps its own volumes.
@@ -45,8 +52,8 @@ class Context:
     pod_dir: Path
     sources: Callable[[], Sources]
     token: TokenSource
-    volume_of: ClaimedVolume
-    volumes_dir: Path
+    volume_of: ClaimedVolume = _no_volume
+    volumes_dir: Path | None = None
     mounts: bool = True
     files: bool = True
 

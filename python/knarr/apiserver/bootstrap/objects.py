@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
 
+from knarr._released import earlier_form
 from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
@@ -17,9 +18,26 @@ Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
 
 
+def _ensure_at(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
+    """`ensure` and `publish` in one call, with the addresses of the two Services instead of their range."""
+    _ensure_defaults(local)
+    create_missing(local, kubernetes_service(service_address, port))
+    create_missing(local, dns_service(dns_address))
+    publish(local, masters, port)
+
+
+@earlier_form(_ensure_at)
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
     """Make what is missing. services: where Services get their addresses, the first of which is that of
     default/kubernetes; port: where masters serve the API."""
+    _ensure_defaults(local)
+    create_missing(local, service_range(services))
+    create_missing(local, kubernetes_service(str(services[1]), port))
+    create_missing(local, dns_service(str(services[10])))
+
+
+def _ensure_defaults(local: Local) -> None:
+    """The objects that depend on no address."""
     for name in NAMESPACES:
         create_missing(local, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     for wanted in [*priority_classes(), *flow.objects()]:
@@ -27,9 +45,6 @@ def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None
     if not local.list("storage.k8s.io", "v1", "storageclasses"):
         create_missing(local, storage_class())
     ensure_policy(local)
-    create_missing(local, service_range(services))
-    create_missing(local, kubernetes_service(str(services[1]), port))
-    create_missing(local, dns_service(str(services[10])))
 
 
 def priority_classes() -> list[Object]:

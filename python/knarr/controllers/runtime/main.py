@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from knarr._core import View
+from knarr._released import earlier_order
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import Resource
@@ -36,6 +37,7 @@ _log = logging.getLogger(__name__)
 _LEASE: Final = "knarr-controllers"
 
 
+@earlier_order(5, "on_ready", "own_accounts", "metrics_port", "settings", when=lambda value: not isinstance(value, int))
 @dataclass(slots=True)
 class RunConfig:
     """kubeconfig: a file; None: like kubectl. servers: used instead of the kubeconfig's server. root_ca: the file with
