@@ -21,6 +21,7 @@ GENERATORS = {
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),
     "reference": ("tools.gen_reference", "the other pages of docs/reference: kinds, commands and flags"),
     "results": ("tools.gen_results", "the tables of measured figures and docs/scale.svg, from bench/results.json"),
+    "public": ("tools.gen_public", "the public names, commands, flags and routes that no release has yet"),
 }
 """Target to the module with `run(check) -> exit code`, and a description of its output."""
 
