@@ -20,16 +20,22 @@ STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "
 
 
 class Fields(logging.Formatter):
-    """A constant message followed by its fields: `watch expired resource=pods`."""
+    """A constant message followed by its fields: `watch expired resource=pods`.
+
+    Messages, fields and exceptions may contain users' text. So control characters are escaped, and the lines of a
+    traceback are indented: only a record begins at the start of a line.
+    """
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        fields = (f"{key}={quoted(value)}" for key, value in vars(record).items() if key not in STANDARD)
+        return printable(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:
-        text = super().format(record)
-        fields = {key: value for key, value in vars(record).items() if key not in STANDARD}
-        if not fields:
-            return text
-        first, newline, rest = text.partition("\n")
-        shown = " ".join(f"{key}={quoted(value)}" for key, value in fields.items())
-        return f"{first} {shown}{newline}{rest}"
+        return "\n  ".join(map(printable, super().format(record).split("\n")))
+
+
+def printable(text: str) -> str:
+    return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
 def quoted(value: object) -> str:
@@ -43,7 +49,10 @@ def as_role(name: str, start: Callable[[], None]) -> None:
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(Fields("%(asctime)s.%(msecs)03d %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"))
     logging.basicConfig(level=logging.INFO, handlers=[handler])
-    logging.getLogger(f"knarr.{name}").info("starting")
+    log = logging.getLogger(f"knarr.{name}")
+    # The core reports the exceptions of hooks through this, too.
+    sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
+    log.info("starting")
     gc.set_threshold(*COLLECT_AFTER)
     # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
     # programs do. The node's containerd and its containers inherit it.
