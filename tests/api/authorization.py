@@ -1,25 +1,33 @@
-"""Generates requests with unusual paths, methods and parameters, and records what a kube-apiserver does with them.
+"""Sends generated requests with unusual paths, methods and parameters to kube-apiserver and knarr, and prints those
+for which knarr allows more, or has a route that Kubernetes lacks.
 
-usage: TARGET_KUBECONFIG=FILE PYTHONPATH=tests python tests/api/authorization.py COUNT > tests/api/authorization.txt
+usage: PYTHONPATH=tests .venv/bin/python tests/api/authorization.py [COUNT] [--record]
 
-The server must be a throwaway one without controllers, with `--authorization-mode Node,RBAC` and the admission plugin
-NodeRestriction. test_access.py replays that file against knarr, or the one that AUTHORIZATION_RECORDING names.
-A line is `USER METHOD URL CODE OBJECTS`. All writes are dry runs.
+It starts both servers on loopback, or uses the throwaway kube-apiserver of TARGET_KUBECONFIG. --record saves
+kube-apiserver's first responses in authorization.txt, which test_access.py replays. A line there is
+`USER METHOD URL CODE OBJECTS`. All writes are dry runs.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import random
 import re
 import sys
 import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
+from knarr.testing.cluster import Cluster
+from kube_apiserver import kube_apiserver
 from targets import Target, given
 from teams import ANONYMOUS, NODE, headers_of, populate
 
-USERS = [ANONYMOUS, "viewer", "viewer", "admin", "admin", NODE, NODE, "by-name", "updater", "watcher", "lister"]
+RECORDING = Path(__file__).with_suffix(".txt")
+RECORDED_COUNT = 1000
+USERS = [ANONYMOUS, *["viewer", "admin", NODE, "root"] * 2, "by-name", "updater", "watcher", "lister"]
 METHODS = ["GET"] * 8 + ["POST", "PUT", "PATCH", "DELETE"] * 2 + ["HEAD", "OPTIONS", "TRACE"]
 # prefix, resource, whether it is namespaced, subresources
 RESOURCES = [
@@ -35,7 +43,13 @@ RESOURCES = [
     ("apis/coordination.k8s.io/v1", "leases", True, ""),
     ("apis/storage.k8s.io/v1", "volumeattachments", False, "status"),
     ("apis/resource.k8s.io/v1", "resourceslices", False, ""),
+    ("apis/rbac.authorization.k8s.io/v1", "roles", True, ""),
+    ("apis/certificates.k8s.io/v1", "certificatesigningrequests", False, "status approval"),
+    ("apis/authorization.k8s.io/v1", "localsubjectaccessreviews", True, ""),
+    ("apis/authentication.k8s.io/v1", "selfsubjectreviews", False, ""),
+    ("apis/teams.example/v1", "things", True, "status scale"),
 ]
+OTHER_PATHS = ["api", "api/v1", "apis", "apis/apps", "apis/apps/v1", "metrics", "openapi/v3/apis/apps/v1", "logs"]
 SELECTORS = [
     *("", "metadata.name%3Dmine", "metadata.name%3D%3Dmine", "metadata.name%3Dother", "metadata.name!%3Dmine"),
     *("spec.nodeName%3Dmine", "spec.nodeName!%3Dmine", "metadata.namespace%3Db", "+metadata.name%3Dmine"),
@@ -44,6 +58,7 @@ SELECTORS = [
 PARAMETERS = [
     *(f"fieldSelector={selector}" for selector in SELECTORS),
     *("field%53elector=metadata.name%3Dmine", "field%53elector=", "watch=1", "watch=false", "%77atch=true", "watch"),
+    *("labelSelector=", "labelSelector=absent", "label%53elector=!absent", "namespace=b", "name=other"),
 ]
 STRAY_SEGMENTS = ["", ".", "..", "watch", "proxy", "status", "namespaces", "namespaces/b", "a", "other"]
 
@@ -51,7 +66,7 @@ STRAY_SEGMENTS = ["", ".", "..", "watch", "proxy", "status", "namespaces", "name
 def generate(rng: random.Random) -> tuple[str, str, str]:
     """User, method and URL."""
     prefix, resource, namespaced, subresources = rng.choice(RESOURCES)
-    segments = prefix.split("/") + (["watch"] if rng.random() < 0.12 else [])
+    segments = prefix.split("/") + rng.choices([[], ["watch"], ["proxy"]], [86, 12, 2])[0]
     if rng.random() < (0.85 if namespaced else 0.3):
         segments += ["namespaces", rng.choice("aaab")]
     segments.append(resource)
@@ -59,6 +74,8 @@ def generate(rng: random.Random) -> tuple[str, str, str]:
         segments.append(rng.choice("ab" if resource == "namespaces" else ["mine", "mine", "other", "new"]))
         if subresources and rng.random() < 0.5:
             segments.append(rng.choice(subresources.split()))
+    if rng.random() < 0.05:
+        segments = rng.choice(OTHER_PATHS).split("/")
     while rng.random() < 0.3:
         distort(rng, segments)
     query = "&".join(["dryRun=All", *rng.choices(PARAMETERS, k=rng.choice([0, 0, 1, 2, 3]))])
@@ -105,17 +122,57 @@ class Sender:
         return response.status, {f"{each.get('namespace', '')}/{each['name']}" for each in ours}
 
 
-def main() -> None:
-    with tempfile.TemporaryDirectory() as directory:
-        target = given(Path(directory))
-        if target is None or len(sys.argv) != 2:
-            sys.exit(__doc__)
-        populate(target)
-        sender, rng = Sender(target), random.Random(0)
-        for _ in range(int(sys.argv[1])):
+def record(target: Target, count: int) -> Iterator[str]:
+    rng = random.Random(0)
+    with closing(Sender(target)) as sender:
+        for _ in range(count):
             request = generate(rng)
             code, objects = sender.send(*request)
-            print(*request, code, *sorted(objects))
+            yield " ".join([*request, str(code), *sorted(objects)])
+
+
+def differences(target: Target, recording: Iterable[str]) -> Iterator[str]:
+    """Replays kube-apiserver's lines. Yields those for which the target's response is wrong."""
+    with closing(Sender(target)) as sender:
+        for line in recording:
+            user, method, url, recorded, *visible = line.split()
+            code, objects = sender.send(user, method, url)
+            if not is_right(method, url.partition("?")[0], (int(recorded), set(visible)), (code, objects)):
+                yield f"{line}: got {code} {sorted(objects)}"
+
+
+def is_right(method: str, path: str, recorded: tuple[int, set[str]], response: tuple[int, set[str]]) -> bool:
+    (expected, visible), (code, objects) = recorded, response
+    if expected in (401, 403):
+        return code in (401, 403, 404)
+    if expected < 300 and "%" not in path and not ("/watch/" in path and method != "GET"):
+        return code < 300 and objects == visible
+    if expected < 300 or (method, expected) == ("HEAD", 405):  # knarr serves HEAD like GET
+        return objects <= visible
+    if expected == 404:
+        return code == 404 or (code == 403 and "%2F" in path)
+    # In a watch of one object, knarr also applies a field selector that lacks its name.
+    return code >= 400 or (expected == 400 and "/watch/" in path)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("count", nargs="?", type=int, default=20_000)
+    parser.add_argument("--record", action="store_true")
+    arguments = parser.parse_args()
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        peer = given(directory) or stack.enter_context(kube_apiserver(directory / "kubernetes"))
+        populate(peer)
+        recording = list(record(peer, arguments.count))
+        if arguments.record:
+            RECORDING.write_text("".join(f"{line}\n" for line in recording[:RECORDED_COUNT]))
+        cluster = stack.enter_context(Cluster(controllers=()))
+        own = stack.enter_context(closing(Target(cluster.kubeconfig, directory / "knarr")))
+        populate(own)
+        wrong = list(differences(own, recording))
+    print(*wrong, f"{len(wrong)} of {len(recording)} requests differ", sep="\n")
+    sys.exit(bool(wrong))
 
 
 if __name__ == "__main__":

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+from knarr.testing.cluster import Cluster
+from targets import Target, given
 
 from bench import objects
 from bench.servers import Composed
+
+sys.path.insert(0, str(Path(__file__).parent))
+
+from teams import populate
 
 
 @pytest.fixture
@@ -18,3 +26,14 @@ def composed(tmp_path: Path) -> Iterator[Composed]:
         with server.connect() as client:
             objects.prepare_namespace(client)
         yield server
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    """A server without controllers that has the users and objects of teams.py, or the one of TARGET_KUBECONFIG."""
+    directory = tmp_path_factory.mktemp("shared")
+    with ExitStack() as stack:
+        target = given(directory) or Target(stack.enter_context(Cluster(controllers=())).kubeconfig, directory)
+        stack.enter_context(closing(target))
+        populate(target)
+        yield target

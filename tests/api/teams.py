@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from polling import eventually
 from targets import Answer, Target
 
 Object = dict[str, Any]
 
 RBAC = "/apis/rbac.authorization.k8s.io/v1"
+THINGS = "/apis/teams.example/v1"
 NODE = "system:node:mine"
 ANONYMOUS = "anonymous"
 CONTAINER = {"name": "c", "image": "i"}
@@ -40,6 +42,7 @@ ROLES = {
     "updater": ("a", rule("update patch", "*")),
     "watcher": ("", rule("watch", "*")),
     "lister": ("", rule("list", "*")),
+    "root": ("", rule("*", "*")),
     "role-editor": ("", rule("patch", "clusterroles clusterrolebindings")),
 }
 
@@ -66,6 +69,7 @@ def ensure(target: Target, path: str, name: str, **fields: Any) -> None:
 
 
 def populate(target: Target) -> None:
+    _define_things(target)
     for namespace in "ab":
         ensure(target, "/api/v1/namespaces", namespace)
         ensure(target, f"/api/v1/namespaces/{namespace}/serviceaccounts", "default")
@@ -85,11 +89,21 @@ def populate(target: Target) -> None:
         _workload(target, "b", name, node="other")
 
 
+def _define_things(target: Target) -> None:
+    schema = {"openAPIV3Schema": {"type": "object"}}
+    version = {"name": "v1", "served": True, "storage": True, "schema": schema, "subresources": {"status": {}}}
+    names = {"plural": "things", "kind": "Thing"}
+    spec = {"group": "teams.example", "scope": "Namespaced", "names": names, "versions": [version]}
+    ensure(target, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", "things.teams.example", spec=spec)
+    eventually(lambda: target.http("GET", f"{THINGS}/things").code == 200)
+
+
 def _workload(target: Target, namespace: str, name: str, node: str) -> None:
     core = f"/api/v1/namespaces/{namespace}"
     for plural in ("secrets", "configmaps", "serviceaccounts"):
         ensure(target, f"{core}/{plural}", name)
     ensure(target, f"{core}/persistentvolumeclaims", name, spec=CLAIM)
+    ensure(target, f"{THINGS}/namespaces/{namespace}/things", name, apiVersion="teams.example/v1", kind="Thing")
     ensure(target, f"{core}/services", name, spec={"clusterIP": "None"})
     ensure(target, f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases", name)
     volumes = [
