@@ -1,28 +1,26 @@
 //! Impersonation with `Impersonate-User`, `-Group`, `-Uid` and `-Extra-*`: acting as another user, if RBAC allows it.
 //! Source: apiserver `pkg/endpoints/filters/impersonation.go`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::HeaderMap;
 use knarr_authz::{Attributes, Authorizer, Decision, Target, forbidden_message};
 use knarr_base::User;
 use knarr_machinery::{Resource, Status};
+use knarr_value::formats::{dns1123_label, dns1123_subdomain};
 
+const ANONYMOUS: &str = "system:anonymous";
 const AUTHENTICATED: &str = "system:authenticated";
+const UNAUTHENTICATED: &str = "system:unauthenticated";
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 const EXTRA: &str = "impersonate-extra-";
 
-/// The impersonated user, or `user` itself if no header requests impersonation. Errors: 403; 500 for invalid headers.
+/// The impersonated user, or `user` itself if no header requests impersonation. Errors: 403; 400 for a header that is
+/// not UTF-8; 500 for headers without a user.
 pub fn impersonate(user: Arc<User>, headers: &HeaderMap, authorizer: &Authorizer) -> Result<Arc<User>, Status> {
-    let texts = |name: &str| -> Vec<String> {
-        headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).map(str::to_owned).collect()
-    };
-    let name = texts("impersonate-user").into_iter().next().unwrap_or_default();
-    let groups = texts("impersonate-group");
-    let uid = texts("impersonate-uid").into_iter().next().unwrap_or_default();
-    let extra_names = headers.keys().filter_map(|key| key.as_str().strip_prefix(EXTRA));
-    let extra: Vec<(String, Vec<String>)> =
-        extra_names.map(|key| (crate::query::decode(key).into_owned(), texts(&format!("{EXTRA}{key}")))).collect();
+    let mut acting = requested_user(headers)?;
+    let User { name, uid, groups, extra } = &acting;
     if name.is_empty() {
         if groups.is_empty() && uid.is_empty() && extra.is_empty() {
             return Ok(user);
@@ -41,32 +39,56 @@ pub fn impersonate(user: Arc<User>, headers: &HeaderMap, authorizer: &Authorizer
             )),
         }
     };
-    let mut acting = User { name: name.clone(), uid: uid.clone(), groups: groups.clone(), extra: extra.clone() };
-    match name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
-        Some((namespace, account)) => {
-            check("", "serviceaccounts", "", namespace, account)?;
-            if acting.groups.is_empty() {
-                acting.groups =
-                    vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
-            }
-        }
-        None => check("", "users", "", "", &name)?,
+    let account = service_account(name);
+    match account {
+        Some((namespace, account)) => check("", "serviceaccounts", "", namespace, account)?,
+        None => check("", "users", "", "", name)?,
     }
-    for group in &groups {
+    for group in groups {
         check("", "groups", "", "", group)?;
     }
-    if !uid.is_empty() {
-        check("authentication.k8s.io", "uids", "", "", &uid)?;
-    }
-    for (key, values) in &extra {
+    for (key, values) in extra {
         for value in values {
             check("authentication.k8s.io", "userextras", key, "", value)?;
         }
     }
-    if name != "system:anonymous" && !acting.groups.iter().any(|group| group == AUTHENTICATED) {
-        acting.groups.push(AUTHENTICATED.to_owned());
+    if !uid.is_empty() {
+        check("authentication.k8s.io", "uids", "", "", uid)?;
+    }
+    if let Some((namespace, _)) = account.filter(|_| groups.is_empty()) {
+        acting.groups = vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")];
+    }
+    let implied = if acting.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
+    if !acting.groups.iter().any(|group| group == implied || group == UNAUTHENTICATED) {
+        acting.groups.push(implied.to_owned());
     }
     Ok(Arc::new(acting))
+}
+
+/// The user in the headers. No value may be skipped, because the request would then run with its sender's permissions.
+fn requested_user(headers: &HeaderMap) -> Result<User, Status> {
+    let texts = |name: &str| -> Result<Vec<String>, Status> {
+        let texts = headers.get_all(name).iter().map(|value| String::from_utf8(value.as_bytes().to_vec()));
+        texts.collect::<Result<_, _>>().map_err(|_| Status::bad_request(format!("the header {name} is not UTF-8")))
+    };
+    let mut extra: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for header in headers.keys() {
+        if let Some(key) = header.as_str().strip_prefix(EXTRA) {
+            extra.entry(crate::query::decode(key).into_owned()).or_default().extend(texts(header.as_str())?);
+        }
+    }
+    Ok(User {
+        name: texts("impersonate-user")?.into_iter().next().unwrap_or_default(),
+        uid: texts("impersonate-uid")?.into_iter().next().unwrap_or_default(),
+        groups: texts("impersonate-group")?,
+        extra: extra.into_iter().collect(),
+    })
+}
+
+/// Namespace and name, if a ServiceAccount could have this user name.
+fn service_account(user_name: &str) -> Option<(&str, &str)> {
+    let (namespace, name) = user_name.strip_prefix(SERVICE_ACCOUNT)?.split_once(':')?;
+    (dns1123_label(namespace).is_empty() && dns1123_subdomain(name).is_empty()).then_some((namespace, name))
 }
 
 #[cfg(test)]
