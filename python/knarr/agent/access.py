@@ -47,15 +47,20 @@ class Denied:
     message: str
 
 
+def segments(path: str) -> list[str]:
+    """The one reading of a decoded path, for both authorization and routing."""
+    return [part for part in path.split("/") if part]
+
+
 def trusted(groups: Sequence[str], path: str) -> bool:
     """Whether these groups of a client certificate are enough for the path."""
-    return "system:masters" in groups or ("system:nodes" in groups and path.startswith("/images/"))
+    return "system:masters" in groups or ("system:nodes" in groups and segments(path)[:1] == ["images"])
 
 
 def subresources(path: str) -> list[str]:
     """The subresources of `nodes` that a path belongs to. Access to one of them is enough."""
-    first = path.strip("/").partition("/")[0]
-    return [*([_FINE[first.lower()]] if first.lower() in _FINE else ()), _OWN.get(first, "proxy")]
+    first = next(iter(segments(path)), "")
+    return [*([_FINE[first]] if first in _FINE else ()), _OWN.get(first, "proxy")]
 
 
 class Access:

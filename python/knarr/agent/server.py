@@ -27,6 +27,7 @@ from knarr.client import ApiError
 from knarr.kits import tree
 
 from . import figures
+from .access import segments
 from .cgroups import Cgroups
 from .containers import log_path
 from .figures import NodeUsage, PodUsage
@@ -38,6 +39,7 @@ from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandb
 Query = Mapping[str, Sequence[str]]
 RELEASED = "released.knarr.dev/"
 """Followed by a volume's name: the annotation of the Node by which the provisioner permits its removal."""
+_ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes")
 WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 """What is said in place of a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
@@ -99,7 +101,10 @@ class Handlers:
 
     async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
         """Never raises for what a client sent."""
-        parts = [part for part in path.split("/") if part]
+        parts = segments(path)
+        # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
+        if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
+            return _text(405, "405: Method Not Allowed")
         try:
             return await self._route(method, parts, query)
         except LookupError as error:

@@ -1,6 +1,7 @@
 //! Cold routes: paths with an external handler (in Python), which runs after authentication, authorization and flow
 //! control.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -8,8 +9,7 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
-use crate::query::decode;
-use crate::request_info::ResourcePath;
+use crate::request_info::{RequestInfo, ResourcePath};
 
 /// A request in the form that a cold route receives.
 #[derive(Clone, Debug)]
@@ -70,8 +70,8 @@ pub struct ColdRoutes {
     writing: Mutex<()>,
 }
 
-fn segments(path: &str) -> impl Iterator<Item = &str> {
-    path.trim_matches('/').split('/')
+fn segments(pattern: &str) -> impl Iterator<Item = &str> {
+    pattern.trim_matches('/').split('/')
 }
 
 impl ColdRoutes {
@@ -101,11 +101,12 @@ impl ColdRoutes {
         removed
     }
 
-    /// The handler for a path and its parameters. `Err(true)`: the path exists only with other methods.
-    pub fn find(&self, method: &str, path: &str) -> Result<(Arc<dyn ColdHandler>, Params), bool> {
+    /// The handler for a request and its parameters. `Err(true)`: the path exists only with other methods.
+    pub fn find(&self, method: &str, info: &RequestInfo<'_>) -> Result<(Arc<dyn ColdHandler>, Params), bool> {
+        let path = info.segments().ok_or(false)?;
         let mut other_method = false;
         for route in self.routes.load().iter() {
-            if let Some(params) = fits(&route.pattern, path) {
+            if let Some(params) = fits(&route.pattern, &path) {
                 if route.method == method || (method == "HEAD" && route.method == "GET") {
                     return Ok((route.handler.clone(), params));
                 }
@@ -116,18 +117,18 @@ impl ColdRoutes {
     }
 }
 
-fn fits(pattern: &[String], path: &str) -> Option<Vec<(String, String)>> {
+fn fits(pattern: &[String], path: &[Cow<'_, str>]) -> Option<Params> {
     let mut params = Vec::new();
-    let mut parts = segments(path);
+    let mut parts = path.iter().map(AsRef::as_ref);
     for (at, wanted) in pattern.iter().enumerate() {
-        let part = parts.next()?;
+        let part: &str = parts.next()?;
         match wanted.strip_prefix('{').and_then(|name| name.strip_suffix('}')) {
             Some(name) if name.ends_with("...") && at + 1 == pattern.len() => {
                 let rest: Vec<&str> = std::iter::once(part).chain(parts).collect();
-                params.push((name.trim_end_matches('.').to_owned(), decode(&rest.join("/")).into_owned()));
+                params.push((name.trim_end_matches('.').to_owned(), rest.join("/")));
                 return Some(params);
             }
-            Some(name) if !part.is_empty() => params.push((name.to_owned(), decode(part).into_owned())),
+            Some(name) if !part.is_empty() => params.push((name.to_owned(), part.to_owned())),
             None if wanted == part => {}
             _ => return None,
         }
@@ -152,13 +153,18 @@ mod tests {
         let routes = ColdRoutes::default();
         routes.add("POST", "/api/v1/namespaces/{namespace}/serviceaccounts/{name}/token", Arc::new(Nothing));
         routes.add("GET", "/debug/{rest...}", Arc::new(Nothing));
-        let find = |method: &str, path: &str| routes.find(method, path).map(|(_, params)| params);
+        let find = |method: &str, path: &str| {
+            let info = RequestInfo::parse(&method.parse().expect("a method"), path, "");
+            routes.find(method, &info).map(|(_, params)| params)
+        };
         let named = find("POST", "/api/v1/namespaces/a/serviceaccounts/b%2Dc/token").expect("fits");
         assert_eq!(named, [("namespace".to_owned(), "a".to_owned()), ("name".to_owned(), "b-c".to_owned())]);
         assert_eq!(find("HEAD", "/debug/a/b").expect("fits"), [("rest".to_owned(), "a/b".to_owned())]);
         assert_eq!(find("GET", "/api/v1/namespaces/a/serviceaccounts/b/token"), Err(true));
         assert_eq!(find("POST", "/api/v1/namespaces/a/serviceaccounts/b/token/c"), Err(false));
         assert_eq!(find("POST", "/api/v1/namespaces//serviceaccounts/b/token"), Err(false));
+        assert_eq!(find("POST", "/api/v1/namespaces/a%2Fb/serviceaccounts/c/token"), Err(false));
+        assert_eq!(find("POST", "/api/v1/watch/namespaces/a/serviceaccounts/b/token"), Err(false));
         assert!(!routes.remove("POST", "/debug/{rest...}"));
         assert!(routes.remove("GET", "/debug/{rest...}"));
         assert_eq!(find("HEAD", "/debug/a/b"), Err(false));

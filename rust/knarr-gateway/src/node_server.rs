@@ -22,12 +22,13 @@ use knarr_base::{BoxFuture, User};
 use knarr_machinery::Status;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
+use x509_parser::time::ASN1Time;
 
 use crate::body::{BodyError, ReplyBody};
 use crate::cold::{ColdReply, ColdRequest};
 use crate::listen::{self, Peer, PeerCertificate};
 use crate::log;
-use crate::query;
+use crate::query::{self, Query};
 use crate::reply::{self, JSON, Reply, reply, text};
 use crate::tls::ServerTls;
 use crate::upgrade::{self, splice};
@@ -119,13 +120,14 @@ impl NodeServer {
 
     async fn answer(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let user = match &peer.certificate {
-            PeerCertificate::User { user, .. } => user.clone(),
+            // A connection may outlive its certificate.
+            PeerCertificate::User { user, not_after } if ASN1Time::now().timestamp() <= *not_after => user.clone(),
             PeerCertificate::None if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
                 name: "system:anonymous".to_owned(),
                 groups: vec!["system:unauthenticated".to_owned()],
                 ..User::default()
             }),
-            PeerCertificate::None | PeerCertificate::Invalid => return text(401, "Unauthorized"),
+            _ => return text(401, "Unauthorized"),
         };
         let (mut parts, body) = request.into_parts();
         let client = parts.extensions.remove::<OnUpgrade>();
@@ -134,16 +136,15 @@ impl NodeServer {
             Err(_) => return reply::status(&Status::body_too_large(BODY_BYTES_MAX)),
         };
         let headers = parts.headers.iter();
-        let own = |(key, value): (std::borrow::Cow<'_, str>, std::borrow::Cow<'_, str>)| {
-            (key.into_owned(), value.into_owned())
-        };
+        let path = query::decode(parts.uri.path());
+        let query = Query::parse(parts.uri.query().unwrap_or_default());
         let call = ColdRequest {
             user,
             method: parts.method.as_str().to_owned(),
-            path: query::decode(parts.uri.path()).into_owned(),
+            path: path.to_string(),
             resource: None,
             params: Vec::new(),
-            query: query::decode_pairs(parts.uri.query().unwrap_or_default()).map(own).collect(),
+            query: query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             headers: headers
                 .filter_map(|(name, value)| Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned())))
                 .collect(),
@@ -173,7 +174,7 @@ impl NodeServer {
                 None => text(400, "Upgrade request required"),
             },
             Err(error) => {
-                log::line("error", "node handler failed", &[("path", &parts.uri.path()), ("error", &error)]);
+                log::line("error", "node handler failed", &[("path", &path), ("error", &error)]);
                 text(500, "Internal Server Error\n")
             }
         }

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// The parameters of Kubernetes that are lists.
-const REPEATABLE: [&str; 4] = ["command", "dryRun", "exclude", "ports"];
+/// The parameters of the API server and the kubelet that are lists.
+const REPEATABLE: [&str; 5] = ["command", "dryRun", "exclude", "port", "ports"];
 
 /// A request's parameters. If one that is not a list is repeated, only its first value is kept, as in Kubernetes. So no
 /// two stages can act on different values.
@@ -50,7 +50,7 @@ impl<'a> Query<'a> {
 }
 
 /// All pairs of a query, in order, including repeated ones.
-pub fn decode_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
+fn decode_pairs(query: &str) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         (decode_form(key), decode_form(value))

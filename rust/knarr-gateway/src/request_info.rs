@@ -122,6 +122,24 @@ impl<'a> RequestInfo<'a> {
         Attributes { verb: self.verb, target }
     }
 
+    /// The decoded segments of the path, for matching a route. A resource's are made from the fields that were
+    /// authorized. None: no route has such a path.
+    pub fn segments(&self) -> Option<Vec<Cow<'_, str>>> {
+        let Some(found) = &self.resource else {
+            return Some(self.path.trim_matches('/').split('/').map(decode).collect());
+        };
+        let mut segments = if found.group.is_empty() { vec!["api"] } else { vec!["apis", &found.group] };
+        segments.push(&found.version);
+        segments.extend(found.watch_prefix.then_some("watch"));
+        if found.in_namespace {
+            segments.extend(["namespaces", &found.namespace]);
+        }
+        let object = [&found.resource, &found.name, &found.subresource].map(|segment| segment.as_ref());
+        segments.extend(object.into_iter().filter(|segment| !segment.is_empty()));
+        let rest = found.rest.split('/').filter(|_| !found.rest.is_empty()).map(decode);
+        (!found.malformed).then(|| segments.into_iter().map(Cow::Borrowed).chain(rest).collect())
+    }
+
     /// The only object that a list or watch selects.
     pub fn selected_name(&self) -> Option<&str> {
         let name = self.fields.requires_equal("metadata.name")?;

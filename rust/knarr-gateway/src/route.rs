@@ -36,8 +36,10 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
         return subresource(kind, found, method);
     }
     match method.as_str() {
-        _ if kind.virtual_kind => Route::Cold,
-        _ if !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,
+        // A cold route would respond with a list, which was not authorized.
+        _ if kind.virtual_kind && verb != "watch" => Route::Cold,
+        _ if kind.custom.is_some() && all_namespaces && !matches!(verb, "list" | "watch") => Route::NotFound,
+        _ if kind.virtual_kind || !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,
         "GET" | "HEAD" => Route::Object,
         _ if all_namespaces || found.watch_prefix => Route::WrongMethod,
         "DELETE" => Route::Object,

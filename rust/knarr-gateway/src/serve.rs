@@ -177,7 +177,7 @@ impl Gateway {
             Identity::Anonymous | Identity::Refused => return Err(Status::unauthorized()),
         };
         if open {
-            return Ok(user);
+            return impersonate(user, &parts.headers, &self.authorizer);
         }
         self.permitted(user, parts, info)
     }
@@ -336,7 +336,7 @@ impl Gateway {
                 return reply(200, content_type, ReplyBody::whole(vec![self.metrics_text().into()]));
             }
         }
-        match self.cold.find(call.parts.method.as_str(), path) {
+        match self.cold.find(call.parts.method.as_str(), call.info) {
             Ok((handler, params)) => self.cold(call, handler, params, body).await,
             Err(true) => reply::method_not_allowed(),
             Err(false) => {

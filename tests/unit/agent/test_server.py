@@ -83,6 +83,13 @@ async def test_the_newest_pod_of_a_name_is_meant(tmp_path: Path, order: tuple[in
     assert isinstance(answer, Whole) and "is waiting to start" in answer.body.decode()
 
 
+@pytest.mark.parametrize("request_line", ["DELETE /exec/ns/p/c", "POST /pods", "PUT /containerLogs/ns/p/c", "POST /"])
+async def test_a_path_accepts_only_its_methods(tmp_path: Path, request_line: str) -> None:
+    nothing = cast(Any, None)
+    answer = await Handlers(nothing, nothing, lambda: [], nothing, nothing, tmp_path).handle(*request_line.split(), {})
+    assert isinstance(answer, Whole) and answer.code == 405
+
+
 async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> None:
     nothing = cast(Any, None)
     handlers = Handlers(nothing, nothing, lambda: [], nothing, nothing, tmp_path / "volumes")

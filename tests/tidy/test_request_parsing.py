@@ -1,0 +1,45 @@
+"""Goal: a request's URL is parsed once, so that what is done is what was authorized. Method: only the files named here
+may read the raw URL or parse a part of it."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+GATEWAY = ("rust/knarr-gateway/src", "rust/knarr-py/src")
+PYTHON_SERVERS = (
+    "python/knarr/apiserver",
+    "python/knarr/agent/access.py",
+    "python/knarr/agent/serve.py",
+    "python/knarr/agent/server.py",
+)
+
+
+def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
+    """The names of the files that have it outside of their tests."""
+    found = [ROOT / place for place in places]
+    found = [path for top in found for path in (top, *top.rglob("*")) if path.suffix in (".py", ".rs")]
+    return {path.name for path in found if re.search(pattern, path.read_text().partition("#[cfg(test)]")[0])}
+
+
+@pytest.mark.parametrize(
+    ("pattern", "places", "readers"),
+    [
+        # The entry points of the two servers. The proxy takes only the host from the URL.
+        (r"(?<!event)\.uri\b(?!\([^)]|\.authority\(\))|RequestInfo::parse", GATEWAY, {"serve.rs", "node_server.rs"}),
+        (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
+        # Impersonation decodes the names of headers.
+        (r"query::(?:decode|\{[^}]*\bdecode\b)", GATEWAY, {"request_info.rs", "node_server.rs", "impersonate.rs"}),
+        # The raw path selects routes that are no resources, and the proxy builds links with it.
+        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs"}),
+        (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, set()),
+        (r"path\.(?:split|r?partition|[lr]?strip|startswith)\(", PYTHON_SERVERS[1:], {"access.py"}),
+        # Discovery uses it as the key of a cache. Other routes have `request.params`.
+        (r"\brequest\.path\b", PYTHON_SERVERS[:1], {"discovery.py"}),
+    ],
+)
+def test_only_the_entry_points_read_the_url(pattern: str, places: tuple[str, ...], readers: set[str]) -> None:
+    assert files_with(pattern, places) == readers
