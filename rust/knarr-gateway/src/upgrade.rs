@@ -29,7 +29,8 @@ const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The prefix of a subprotocol that contains a token; the rest is the token in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 
-fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
+/// The items of a header that is a list.
+pub fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
         .iter()

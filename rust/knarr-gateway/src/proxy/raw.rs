@@ -1,12 +1,12 @@
 //! Forwards requests unchanged to a kubelet (nodes/proxy) or a pod. Upgraded connections are forwarded byte by byte.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::header::{
-    ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, TRANSFER_ENCODING,
-    UPGRADE,
+    ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, UPGRADE,
 };
-use http::{HeaderValue, Request};
+use http::{HeaderMap, HeaderValue, Request};
 use http_body_util::BodyExt;
 use hyper::upgrade::OnUpgrade;
 use knarr_machinery::Status;
@@ -22,7 +22,17 @@ use crate::upgrade::{self, splice};
 use crate::upload::Upload;
 
 /// Headers that belong to one connection.
-const HOP_BY_HOP: [HeaderName; 4] = [CONNECTION, UPGRADE, TRANSFER_ENCODING, CONTENT_LENGTH];
+const HOP_BY_HOP: [&str; 9] = [
+    "connection",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
 /// Headers between the client and us: its token, and the accepted encodings if we read the response too.
 const OURS: [HeaderName; 3] = [AUTHORIZATION, HOST, ACCEPT_ENCODING];
 
@@ -45,8 +55,8 @@ pub async fn forward(
     client: Option<OnUpgrade>,
 ) -> Result<Reply, Status> {
     let mut request = Request::builder().method(target.parts.method.clone()).uri(&backend.path);
-    for (name, value) in &target.parts.headers {
-        if !OURS.contains(name) && !HOP_BY_HOP[..3].contains(name) && !name.as_str().starts_with("impersonate-") {
+    for (name, value) in end_to_end(&target.parts.headers) {
+        if !OURS.contains(name) && !name.as_str().starts_with("impersonate-") {
             request = request.header(name, value);
         }
     }
@@ -72,12 +82,20 @@ pub async fn forward(
             answer
         }
     };
-    for (name, value) in &answered {
-        if !HOP_BY_HOP.contains(name) {
-            answer.headers_mut().insert(name, value.clone());
-        }
-    }
+    copy_response_headers(&answered, &mut answer);
     Ok(answer)
+}
+
+/// A header may be repeated, like Set-Cookie. Its values replace those of the server.
+fn copy_response_headers(from: &HeaderMap, to: &mut Reply) {
+    let copied = end_to_end(from).filter(|(name, _)| **name != CONTENT_LENGTH);
+    to.headers_mut().extend(copied.map(|(name, value)| (name.clone(), value.clone())).collect::<HeaderMap>());
+}
+
+/// The headers that a proxy passes on. `Connection` may name more that it must not.
+fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+    let named: BTreeSet<String> = upgrade::texts(headers, CONNECTION).map(str::to_ascii_lowercase).collect();
+    headers.iter().filter(move |(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))
 }
 
 /// Forwards the client's own upgrade (SPDY/3.1) to the kubelet's path.
@@ -98,4 +116,28 @@ pub async fn pass_upgrade(
         answer.headers_mut().append(&version, value.clone());
     }
     Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_headers_are_passed_on_and_those_of_the_connection_are_not() {
+        let sent = [
+            ("set-cookie", "a=1"),
+            ("set-cookie", "b=2"),
+            ("connection", "close, X-Private"),
+            ("x-private", "1"),
+            ("proxy-authorization", "Basic secret"),
+        ];
+        let headers = sent.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
+        let mut reply = reply(200, JSON, ReplyBody::Empty);
+        reply.headers_mut().insert("set-cookie", HeaderValue::from_static("old"));
+        copy_response_headers(&headers.into_iter().collect(), &mut reply);
+        assert_eq!(reply.headers().get_all("set-cookie").iter().collect::<Vec<_>>(), ["a=1", "b=2"]);
+        for name in ["connection", "x-private", "proxy-authorization"] {
+            assert!(!reply.headers().contains_key(name), "{name}");
+        }
+    }
 }
