@@ -22,6 +22,7 @@ from knarr.controllers.runtime.objects import SIGNING_REQUESTS, condition, forma
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
+_SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
 _PENDING_MAX: Final = timedelta(hours=24)
 
@@ -57,7 +58,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 def _awaits_signature(found: Request) -> bool:
     approved = (condition(found.conditions, "Approved") or {}).get("status") == "True"
     closed = found.certificate or condition(found.conditions, "Denied") or condition(found.conditions, "Failed")
-    return approved and not closed and found.spec["signerName"] in (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
+    return approved and not closed and found.spec["signerName"] in _SIGNERS
 
 
 def _sign(found: Request, authority: str, signing_key: str, now: datetime) -> Object:
@@ -95,5 +96,12 @@ CONTROLLER = Controller(
         Writes(SIGNING_REQUESTS, ("patch",), "status", ("status.certificate",)),
     ),
     reconcile=reconcile,
-    extra_rules=({"apiGroups": ["certificates.k8s.io"], "resources": ["signers"], "verbs": ["sign"]},),
+    extra_rules=(
+        {
+            "apiGroups": ["certificates.k8s.io"],
+            "resources": ["signers"],
+            "resourceNames": list(_SIGNERS),
+            "verbs": ["sign"],
+        },
+    ),
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime
 import hashlib
 import ipaddress
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -38,6 +39,22 @@ class Leaf:
         if self.both:
             return [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return [ExtendedKeyUsageOID.SERVER_AUTH] if self.names else [ExtendedKeyUsageOID.CLIENT_AUTH]
+
+
+def load_single_request(pem: bytes) -> x509.CertificateSigningRequest:
+    """The request in a text with exactly one PEM block. Raises ValueError.
+
+    Libraries differ in which blocks they skip. With several, kubectl could show one to the approver, and the signer
+    sign another.
+    """
+    if not re.search(rb"(?:\A|\n)-----BEGIN CERTIFICATE REQUEST-----", pem):
+        raise ValueError("PEM block type must be CERTIFICATE REQUEST")
+    if pem.count(b"-----BEGIN") > 1:
+        raise ValueError("must contain exactly one PEM block")
+    try:
+        return x509.load_pem_x509_csr(pem)
+    except (ValueError, x509.InvalidVersion):
+        raise ValueError("x509: malformed certificate request") from None
 
 
 def make_key() -> ec.EllipticCurvePrivateKey:

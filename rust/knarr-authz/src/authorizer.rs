@@ -29,13 +29,21 @@ pub enum Decision {
     Denied(String),
 }
 
-/// A role or binding would grant permissions that its author does not have.
+/// Why a user may not write a role or binding.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EscalationError(pub String);
+pub enum EscalationError {
+    /// It would grant permissions that the user does not have; the message.
+    Forbidden(String),
+    /// The binding refers to a role that does not exist; its name.
+    RoleNotFound(String),
+}
 
 impl std::fmt::Display for EscalationError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
+        match self {
+            Self::Forbidden(message) => f.write_str(message),
+            Self::RoleNotFound(name) => write!(f, "role {name:?} not found"),
+        }
     }
 }
 
@@ -198,10 +206,7 @@ impl Authorizer {
         let rules = self.state.read().index.rules_of_role(namespace, role);
         match rules {
             Some(rules) => self.check_rules(user, namespace, &rules),
-            None => {
-                let kind = if role.cluster { "clusterrole" } else { "role" };
-                Err(EscalationError(format!("{kind}.rbac.authorization.k8s.io {:?} not found", role.name)))
-            }
+            None => Err(EscalationError::RoleNotFound(role.name.clone())),
         }
     }
 
@@ -215,7 +220,7 @@ impl Authorizer {
         let Coverage { missing, complete } = coverage::compare(&self.rules_for(user, namespace), rules);
         if missing.is_empty() {
             let advice = "the role has too many combinations of groups, resources, verbs and names to check; split it";
-            return if complete { Ok(()) } else { Err(EscalationError(advice.to_owned())) };
+            return if complete { Ok(()) } else { Err(EscalationError::Forbidden(advice.to_owned())) };
         }
         let mut lines: Vec<String> = missing.iter().map(Rule::compact_string).collect();
         lines.sort_unstable();
@@ -223,7 +228,7 @@ impl Authorizer {
         if !complete {
             lines.push("and possibly more".to_owned());
         }
-        Err(EscalationError(format!(
+        Err(EscalationError::Forbidden(format!(
             "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,
             quoted(&user.groups),

@@ -1,8 +1,7 @@
-//! Nobody grants what he does not hold: writes of roles and bindings are asked about before they are stored, and so are decisions on
-//! certificates.
+//! Checks writes of roles, bindings and CertificateSigningRequests before they are stored: users can grant only the
+//! permissions that they hold.
 //!
-//! Source: Kubernetes' `pkg/registry/rbac/{role,clusterrole,rolebinding,clusterrolebinding}/policybased/storage.go`,
-//! `plugin/pkg/admission/certificates`.
+//! Source: kubernetes `pkg/registry/rbac/{role,clusterrole,rolebinding,clusterrolebinding}/policybased/storage.go`.
 
 use std::sync::Arc;
 
@@ -13,10 +12,9 @@ use knarr_machinery::{Guard, Request, Resource, Status};
 use knarr_schema::rules::immutable::same_except;
 use knarr_value::Value;
 
-use crate::{access, audit, node_restriction};
+use crate::{access, audit, signing_requests};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-const CERTIFICATES: &str = "certificates.k8s.io";
 /// The garbage collector changes these without holding a role's rules. Any other change is checked: a label, for example,
 /// can add a role to an aggregated one.
 const UNCHECKED_FIELDS: [[&str; 2]; 3] =
@@ -35,10 +33,10 @@ impl Guard for EscalationGuard {
                 why,
             )
         };
-        if kind.group == CERTIFICATES {
+        if kind.group == signing_requests::GROUP {
             return match old {
-                Some(old) => self.may_decide(request, new, old).map_err(forbidden),
-                None => node_restriction::check_signing_request(user, new).map_err(forbidden),
+                Some(old) => signing_requests::check_decision(&self.0, request, new, old).map_err(forbidden),
+                None => signing_requests::check_subject(user, new).map_err(forbidden),
             };
         }
         if kind.group != GROUP || old.is_some_and(|old| same_except(new, old, &UNCHECKED_FIELDS)) {
@@ -47,13 +45,15 @@ impl Guard for EscalationGuard {
         let checked = match kind.kind.as_str() {
             "Role" | "ClusterRole" => self.may_write_role(request, new, old),
             "RoleBinding" | "ClusterRoleBinding" => {
-                let cluster = new.str_at(&["roleRef", "kind"]) == "ClusterRole";
-                let role = RoleRef { cluster, name: new.str_at(&["roleRef", "name"]).to_owned() };
-                self.0.check_binding(user, &request.namespace, &role)
+                self.0.check_binding(user, &request.namespace, &RoleRef::from_binding(new))
             }
             _ => return Ok(()),
         };
-        checked.map_err(|error| forbidden(error.0))
+        checked.map_err(|error| match error {
+            EscalationError::Forbidden(why) => forbidden(why),
+            // Kubernetes names the binding's resource here, with the role's name.
+            EscalationError::RoleNotFound(role) => Status::not_found(request.kind.name(), &role),
+        })
     }
 
     fn may_create(&self, request: &Request) -> Result<(), Status> {
@@ -92,33 +92,11 @@ impl EscalationGuard {
             |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());
         // An aggregated role may include any current or future rule.
         if (aggregates(new) || old.is_some_and(aggregates)) && check(&everything()).is_err() {
-            return Err(EscalationError("must have cluster-admin privileges to use the aggregationRule".to_owned()));
+            return Err(EscalationError::Forbidden(
+                "must have cluster-admin privileges to use the aggregationRule".to_owned(),
+            ));
         }
         Ok(())
-    }
-
-    /// Approving and denying requires the verb `approve` on the requested signer, and issuing requires `sign`.
-    fn may_decide(&self, request: &Request, new: &Value, old: &Value) -> Result<(), String> {
-        let verb = match request.subresource.as_str() {
-            "approval" => "approve",
-            "status" if new.get("status") != old.get("status") => "sign",
-            _ => return Ok(()),
-        };
-        let signer = old.str_at(&["spec", "signerName"]);
-        if self.may_use_signer(&request.user, verb, signer) {
-            return Ok(());
-        }
-        Err(format!("user not permitted to {verb} requests with signerName \"{signer}\""))
-    }
-
-    /// A role names one signer, or all of a domain: `example.com/*`.
-    fn may_use_signer(&self, user: &User, verb: &str, signer: &str) -> bool {
-        let all = format!("{}/*", signer.split('/').next().unwrap_or(""));
-        [signer, all.as_str()].into_iter().any(|name| {
-            let (group, resource) = (CERTIFICATES, "signers");
-            let target = Target::Resource { group, resource, subresource: "", namespace: "", name, node_name: None };
-            matches!(self.0.authorize(user, &Attributes { verb, target }), Decision::Allowed)
-        })
     }
 }
 

@@ -44,6 +44,7 @@ mod review;
 mod route;
 mod serve;
 mod shares;
+mod signing_requests;
 pub mod statics;
 pub mod tls;
 mod unread;

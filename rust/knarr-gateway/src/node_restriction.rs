@@ -1,38 +1,12 @@
-//! The rules of NodeRestriction that need the authorizer or X.509. The others are a plugin in knarr-kinds.
+//! NodeRestriction's rule for the audiences of tokens, which needs the authorizer. Its rule for certificates is in
+//! `signing_requests.rs`; the others are a plugin in knarr-kinds.
 //!
 //! Source: kubernetes `plugin/pkg/admission/noderestriction`.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use knarr_authz::{Attributes, Authorizer, Decision, Target, node_of};
 use knarr_base::User;
 use knarr_machinery::Machinery;
 use knarr_value::Value;
-use x509_parser::pem::Pem;
-use x509_parser::prelude::{FromDer, X509CertificationRequest};
-
-const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
-
-/// A node may request node certificates only for its own name. Errors: the reason for a 403.
-pub fn check_signing_request(user: &User, request: &Value) -> Result<(), String> {
-    if node_of(user).is_none() || !NODE_SIGNERS.contains(&request.str_at(&["spec", "signerName"])) {
-        return Ok(());
-    }
-    if common_name(request.str_at(&["spec", "request"])).is_some_and(|name| name == user.name) {
-        return Ok(());
-    }
-    Err(format!("can only create a node CSR with CN={}", user.name))
-}
-
-/// None unless there is exactly one request with exactly one name, because signers differ in which of several they use.
-fn common_name(encoded: &str) -> Option<String> {
-    let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
-    let block = Pem::iter_from_buffer(text.as_bytes()).next()?.ok()?;
-    let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
-    let mut names = request.certification_request_info.subject.iter_common_name();
-    let name = names.next()?.as_str().ok()?.to_owned();
-    (names.next().is_none() && text.matches("-----BEGIN").count() == 1).then_some(name)
-}
 
 /// A node may request a pod's token only for an audience that the pod uses, or that RBAC grants. `request` is a
 /// TokenRequest for the ServiceAccount. Errors: the reason for a 403.

@@ -19,7 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from knarr.client.protocol import Object
 from knarr.controllers._certificates import CLIENT, KUBELET_SERVING
-from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM
+from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, load_single_request
 
 _RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
 _SIGNATURE, _ENCIPHERMENT = "digital signature", "key encipherment"
@@ -59,7 +59,7 @@ class Rejected(Exception):
 def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
     """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
     try:
-        request = x509.load_pem_x509_csr(base64.b64decode(spec["request"]))
+        request = load_single_request(base64.b64decode(spec["request"]))
         subject, names, public_key = _subject(request), _alternative_names(request), request.public_key()
         if not request.is_signature_valid:
             raise Rejected("unable to verify certificate request signature")
@@ -123,7 +123,7 @@ def _validate_client(subject: x509.Name, usages: Sequence[str]) -> None:
     if _CLIENT_AUTH not in usages:
         raise Rejected(f"missing required usage for client certificate: {_CLIENT_AUTH}")
     for group in _values(subject, NameOID.ORGANIZATION_NAME):
-        if group.startswith(_RESERVED_GROUPS):
+        if group == "system:masters" or group.startswith(_RESERVED_GROUPS):
             raise Rejected(f"subject organization {group} is reserved for the cluster's masters")
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import base64
-import binascii
-from collections import Counter
+import re
+from collections import Counter, defaultdict, deque
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -52,10 +52,6 @@ _USAGES: Final = (
     "timestamping",
 )
 _DECIDED: Final = ("Approved", "Denied")
-_TIMES: Final = ("lastUpdateTime", "lastTransitionTime")
-_CLIENT: Final = "kubernetes.io/kube-apiserver-client"
-_MASTERS: Final = "system:masters"
-_MEMBERS: Final = "knarr:masters"  # the Raft port accepts any certificate of the cluster with this group
 
 Object = dict[str, Any]
 
@@ -94,37 +90,61 @@ def _of_whom(request: Object, new: Object, old: Object | None) -> Object:
     return new | {"spec": spec | {key: value for key, value in known.items() if value}, "status": {}}
 
 
-def _timed(request: Object, new: Object, old: Object | None) -> Object | None:
-    """Conditions without a time get the current one."""
-    now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+def _complete_conditions(request: Object, new: Object, old: Object | None) -> Object | None:
+    """Conditions without a time get one. Only the subresource `approval` changes a decision; others keep it."""
     conditions = (new.get("status") or {}).get("conditions")
     if not conditions:
         return None
-    timed = [one | {name: one.get(name) or now for name in _TIMES} for one in conditions]
-    return new | {"status": new["status"] | {"conditions": timed}}
+    now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    stored: defaultdict[str, deque[Object]] = defaultdict(deque)
+    for one in ((old or {}).get("status") or {}).get("conditions") or ():
+        stored[one.get("type", "")].append(one)
+
+    def complete(one: Object) -> Object:
+        same_type = stored[one.get("type", "")]
+        before = same_type.popleft() if same_type else {}
+        if before and one.get("type") in _DECIDED and request["subresource"] != "approval":
+            return before
+        since = before.get("lastTransitionTime") if before.get("status") == one.get("status") else None
+        times = {"lastUpdateTime": now, "lastTransitionTime": since or now}
+        return one | {name: one.get(name) or time for name, time in times.items()}
+
+    return new | {"status": new["status"] | {"conditions": [complete(one) for one in conditions]}}
 
 
 def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
-    """The request must be valid and signed by its own key, and it cannot make anybody an administrator or a
-    member of the store."""
-    from cryptography import x509
+    """The request must be valid and signed by its own key. The gateway checks who may request its subject."""
     from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.x509.oid import NameOID
 
-    spec = new["spec"]
+    from knarr.kits.certificates import load_single_request
+
+    encoded = new["spec"].get("request")
     try:
-        found = x509.load_pem_x509_csr(base64.b64decode(spec.get("request") or ""))
-        signed, why = found.is_signature_valid, "x509: signature is not valid"
-    except (ValueError, binascii.Error, UnsupportedAlgorithm):
-        found, signed, why = None, False, "PEM block type must be CERTIFICATE REQUEST"
-    if found is None or not signed:
-        return [{"field": "spec.request", "reason": "Invalid", "value": spec.get("request"), "detail": why}]
-    groups = [each.value for each in found.subject.get_attributes_for_oid(NameOID.ORGANIZATION_NAME)]
-    for group in (_MASTERS, _MEMBERS):
-        if spec["signerName"] == _CLIENT and group in groups:
-            why = f"use of {_CLIENT} signer with {group} group is not allowed"
-            return [{"field": "spec.request", "reason": "Forbidden", "detail": why}]
-    return []
+        if load_single_request(base64.b64decode(encoded or "")).is_signature_valid:
+            return []
+        why = "x509: signature is not valid"
+    except (ValueError, UnsupportedAlgorithm) as error:
+        why = str(error)
+    return [{"field": "spec.request", "reason": "Invalid", "value": encoded, "detail": why}]
+
+
+def _certificate_fault(encoded: str | None) -> str:
+    """Why `status.certificate` is not a list of certificates; empty if it is one, or not set."""
+    from cryptography import x509
+
+    if not encoded:
+        return ""
+    pem = base64.b64decode(encoded)
+    labels = re.findall(r"^-----BEGIN (.*)-----", pem.decode(errors="replace"), re.MULTILINE)
+    if not labels:
+        return "must contain at least one CERTIFICATE PEM block"
+    if others := [label for label in labels if label != "CERTIFICATE"]:
+        return f'only CERTIFICATE PEM blocks are allowed, found "{others[0]}"'
+    try:
+        x509.load_pem_x509_certificates(pem)
+    except (ValueError, x509.InvalidVersion):
+        return "x509: malformed certificate"
+    return ""
 
 
 def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
@@ -143,8 +163,6 @@ def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
             refuse("conditions", f'updates may not remove a condition of type "{kind}"')
         elif kind in _DECIDED and request["subresource"] != "approval" and len(of(now, kind)) > len(of(before, kind)):
             refuse("conditions", f'updates may not add a condition of type "{kind}"')
-        elif kind in _DECIDED and request["subresource"] != "approval" and of(now, kind) != of(before, kind):
-            refuse("conditions", f'updates may not modify a condition of type "{kind}"')
     allowed, seen = Counter(one["type"] for one in before.get("conditions") or ()), Counter[str]()
     for index, one in enumerate(now.get("conditions") or ()):
         seen[one["type"]] += 1
@@ -155,6 +173,9 @@ def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
         errors.append({"field": "status.conditions", "reason": "Invalid", "value": "Denied", "detail": why})
     if before.get("certificate") and now.get("certificate") != before["certificate"]:
         refuse("certificate", "updates may not modify existing certificate content")
+    elif now.get("certificate") != before.get("certificate") and (fault := _certificate_fault(now.get("certificate"))):
+        value = "<certificate data>"
+        errors.append({"field": "status.certificate", "reason": "Invalid", "value": value, "detail": fault})
     return errors
 
 
@@ -182,7 +203,7 @@ KIND = Kind(
     hooks={
         "prepareCreate": _of_whom,
         "validateCreate": _check,
-        "prepareUpdate": _timed,
+        "prepareUpdate": _complete_conditions,
         "validateUpdate": _decided,
     },
 )

@@ -1,0 +1,82 @@
+//! Who may request, approve and sign which certificates.
+//!
+//! Source: kubernetes `plugin/pkg/admission/{certificates,noderestriction}`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use knarr_authz::{Attributes, Authorizer, Decision, MASTERS, Target, node_of};
+use knarr_base::User;
+use knarr_machinery::Request;
+use knarr_value::Value;
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509CertificationRequest};
+
+pub const GROUP: &str = "certificates.k8s.io";
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
+const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
+/// The prefix of the groups by which masters are recognized outside of the API.
+const RESERVED_GROUPS: &str = "knarr:";
+
+/// Checks the subject of a new, valid CertificateSigningRequest. Errors: the reason for a 403.
+pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
+    let signer = request.str_at(&["spec", "signerName"]);
+    let subject = || Subject::parse(request.str_at(&["spec", "request"])).ok_or("failed to parse CSR");
+    if signer == CLIENT_SIGNER {
+        let groups = subject()?.organizations;
+        if let Some(group) = groups.iter().find(|group| *group == MASTERS || group.starts_with(RESERVED_GROUPS)) {
+            return Err(format!("use of {signer} signer with {group} group is not allowed"));
+        }
+    }
+    // Signers differ in which of several names they use, so there must be only one.
+    if node_of(user).is_some() && NODE_SIGNERS.contains(&signer) && subject()?.common_names != [user.name.as_str()] {
+        return Err(format!("can only create a node CSR with CN={}", user.name));
+    }
+    Ok(())
+}
+
+/// Approving and denying requires the verb `approve` on the signer, and issuing requires `sign`. Errors: the reason for
+/// a 403.
+pub fn check_decision(authorizer: &Authorizer, request: &Request, new: &Value, old: &Value) -> Result<(), String> {
+    let verb = match request.subresource.as_str() {
+        "approval" => "approve",
+        "status" if new.get("status") != old.get("status") => "sign",
+        _ => return Ok(()),
+    };
+    let signer = old.str_at(&["spec", "signerName"]);
+    // A role names one signer, or all of a domain: `example.com/*`.
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or(""));
+    let allowed = [signer, &domain].into_iter().any(|name| {
+        let (group, resource) = (GROUP, "signers");
+        let target = Target::Resource { group, resource, subresource: "", namespace: "", name, node_name: None };
+        authorizer.authorize(&request.user, &Attributes { verb, target }) == Decision::Allowed
+    });
+    if allowed { Ok(()) } else { Err(format!("user not permitted to {verb} requests with signerName \"{signer}\"")) }
+}
+
+struct Subject {
+    common_names: Vec<String>,
+    organizations: Vec<String>,
+}
+
+impl Subject {
+    /// `encoded`: `spec.request`. Validation has checked that it has exactly one PEM block.
+    fn parse(encoded: &str) -> Option<Self> {
+        let pem = STANDARD.decode(encoded).ok()?;
+        let block = Pem::iter_from_buffer(&pem).next()?.ok()?;
+        let (_, request) = X509CertificationRequest::from_der(&block.contents).ok()?;
+        let subject = &request.certification_request_info.subject;
+        Some(Self {
+            common_names: subject.iter_common_name().map(text).collect(),
+            organizations: subject.iter_organization().map(text).collect(),
+        })
+    }
+}
+
+/// Signers also read the string types with two or four bytes per character. Without their zeros, ASCII names are equal
+/// in all types.
+fn text(attribute: &AttributeTypeAndValue<'_>) -> String {
+    match attribute.as_str() {
+        Ok(text) => text.to_owned(),
+        Err(_) => attribute.as_slice().iter().filter(|byte| **byte != 0).map(|byte| char::from(*byte)).collect(),
+    }
+}
