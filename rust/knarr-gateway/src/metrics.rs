@@ -19,11 +19,12 @@ const DURATIONS: [(&str, &str); 2] = [
     ("apiserver_request_duration_seconds", "Time until the response was ready to be sent."),
     ("apiserver_request_sli_duration_seconds", "Response time as used for service levels."),
 ];
-/// Maximum number of series; after that, requests are counted without a resource. There are only many if someone tries
-/// random names.
+/// Maximum number of series; after that, requests are counted without a resource. There are only many if someone
+/// creates many CRDs.
 const SERIES_MAX: usize = 4_096;
 
-/// The labels under which a request is counted.
+/// The labels under which a request is counted. They are not escaped, so they must be constants or validated names of
+/// served kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Labels<'a> {
     pub verb: &'a str,
@@ -257,6 +258,25 @@ mod tests {
             assert!(counts[2].ends_with("le=\"0.0025\"} 2") && counts[8].ends_with("le=\"0.25\"} 3"), "{counts:?}");
         }
         assert!(text.contains("process_resident_memory_bytes ") && text.ends_with("other 1\n"));
+    }
+
+    #[test]
+    fn the_number_of_series_is_bounded() {
+        let metrics = Metrics::default();
+        for number in 0..2 * SERIES_MAX {
+            let resource = &format!("custom{number}");
+            let labels = Labels {
+                verb: "GET",
+                group: "a.example",
+                version: "v1",
+                resource,
+                subresource: "",
+                scope: "cluster",
+                code: 200,
+            };
+            metrics.request(labels, Duration::ZERO);
+        }
+        assert_eq!(metrics.series.read().len(), SERIES_MAX + 1);
     }
 
     #[test]
