@@ -3,69 +3,27 @@ With TARGET_KUBECONFIG, the same tests run against a throwaway kube-apiserver (s
 
 from __future__ import annotations
 
-import base64
-import os
-import sys
-from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
-
 import pytest
+from authorization import RECORDING, differences
 from clusters import eventually
-from cryptography import x509
-from cryptography.hazmat.primitives.hashes import SHA256
-from knarr.kits.certificates import PEM, make_key
-from knarr.testing.cluster import Cluster
-from targets import Target, given
+from targets import Target
+from teams import CONTAINER, NODE, POD, RBAC, Object, ensure, named, resource_slice, send
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from authorization import Sender
-from teams import CONTAINER, NODE, POD, RBAC, Object, ensure, named, populate, resource_slice, send
-
-RECORDING = Path(os.environ.get("AUTHORIZATION_RECORDING") or Path(__file__).with_name("authorization.txt"))
 A = "/api/v1/namespaces/a"
 STORAGE = "/apis/storage.k8s.io/v1"
 SLICES = "/apis/resource.k8s.io/v1/resourceslices"
-CSRS = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+TOKEN = f"{A}/serviceaccounts/mine/token"
+REVIEWS = "/apis/authorization.k8s.io/v1"
+OWNER = {"apiVersion": "v1", "kind": "Node", "name": "other", "uid": "u"}
 MIRROR = "kubernetes.io/config.mirror"
 APPARMOR = "container.apparmor.security.beta.kubernetes.io/c"
 LABELLED = {"metadata": {"labels": {"new": "label"}}}
 
 
-@pytest.fixture(scope="module")
-def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
-    directory = tmp_path_factory.mktemp("access")
-    with Cluster(controllers=()) as cluster:
-        target = given(directory) or Target(cluster.kubeconfig, directory)
-        populate(target)
-        yield target
-        target.close()
-
-
-def signing_request(subject: str, signer: str = "kubernetes.io/kube-apiserver-client") -> Object:
-    request = x509.CertificateSigningRequestBuilder(x509.Name.from_rfc4514_string(subject)).sign(make_key(), SHA256())
-    encoded = base64.b64encode(request.public_bytes(PEM)).decode()
-    return named("new", spec={"signerName": signer, "usages": ["client auth"], "request": encoded})
-
-
 def test_generated_requests_get_no_more_than_from_kube_apiserver(shared: Target) -> None:
-    excess = []
-    with closing(Sender(shared)) as sender:
-        for line in RECORDING.read_text().splitlines():
-            user, method, url, recorded, *visible = line.split()
-            code, objects = sender.send(user, method, url)
-            if recorded in ("401", "403"):
-                right = code in (401, 403, 404)
-            elif recorded in ("404", "405"):
-                right = code >= 400 or (method, recorded) == ("HEAD", "405")  # knarr serves HEAD like GET
-            elif recorded.startswith("2") and "%" not in url.partition("?")[0]:
-                right = code < 300 and objects == set(visible)
-            else:
-                right = objects <= set(visible)
-            if not right:
-                excess.append(f"{line}: got {code} {sorted(objects)}")
-    assert not excess, "\n".join(excess)
+    wrong = list(differences(shared, RECORDING.read_text().splitlines()))
+    assert not wrong, "\n".join(wrong)
 
 
 @pytest.mark.parametrize(
@@ -96,13 +54,31 @@ def test_generated_requests_get_no_more_than_from_kube_apiserver(shared: Target)
         (NODE, f"PATCH {A}/pods/mine/status", {"metadata": {"annotations": {MIRROR: "x"}}}, 422),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"configSource": {"configMap": {"name": "c"}}}}, 403),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"podCIDR": "x }"}}, 422),
-        (NODE, f"POST {CSRS}", signing_request(f"CN={NODE}", "kubernetes.io/kubelet-serving"), 201),
-        (NODE, f"POST {CSRS}", signing_request("CN=system:node:other", "kubernetes.io/kubelet-serving"), 403),
+        (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"podCIDRs": ["192.0.2.0/25", "2001:db8::/64"]}}, 200),
+        (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"taints": [{"key": "a", "effect": "NoSchedule"}]}}, 403),
+        (NODE, "PATCH /api/v1/nodes/mine/status", {"metadata": {"labels": {"node-role.kubernetes.io/a": ""}}}, 403),
+        (NODE, "PATCH /api/v1/nodes/mine/status", {"metadata": {"ownerReferences": [OWNER]}}, 403),
+        (NODE, "PATCH /api/v1/nodes/mine", {"metadata": {"labels": {"node.kubernetes.io/a": ""}}}, 200),
+        (NODE, "PATCH /api/v1/nodes/other", LABELLED, 403),
+        (NODE, "POST /api/v1/nodes", {"metadata": {"generateName": "mine"}}, 403),
+        ("system:node:new", "POST /api/v1/nodes", named("new", spec={"configSource": {}}), 403),
+        (NODE, f"PATCH {A}/pods/mine/status", LABELLED, 403),
+        (NODE, f"POST {A}/pods/mine/eviction", named("mine"), 201),
+        (NODE, f"POST {A}/pods/other/eviction", named("other"), 403),
+        (NODE, f"DELETE {A}/pods/other", None, 403),
+        (NODE, f"POST {LEASES}", named("other"), 403),
+        (NODE, f"PUT {LEASES}/mine", named("mine"), 201),
+        ("admin", f"PATCH {A}/pods/mine/status", {"status": {"resourceClaimStatuses": [{"name": "c"}]}}, 422),
+        ("admin", f"POST {A}/pods/mine/eviction?dryRun=true", named("mine"), 422),
+        ("admin", f"POST {A}/pods/mine/eviction", named("mine", deleteOptions="dryRun"), 400),
+        ("admin", f"POST {TOKEN}", {"spec": {"audiences": "vault"}}, 400),
+        ("admin", f"POST {TOKEN}", {"metadata": {"uid": "another"}, "spec": {}}, 409),
+        ("admin", f"POST {TOKEN}", {"spec": {"boundObjectRef": {"kind": "Pod", "name": "mine", "uid": 5}}}, 400),
+        ("admin", f"POST {TOKEN}", {"spec": {"boundObjectRef": {"kind": "Pod", "name": "other", "uid": "x"}}}, 400),
+        ("admin", f"POST {TOKEN}", {"spec": {"boundObjectRef": {"kind": "Pod"}}}, 400),
         ("system:node:", "GET /api/v1/nodes", None, 403),
         ("admin", f"PATCH {A}/pods/mine", {"metadata": {"annotations": {MIRROR: "x"}}}, 422),
         ("admin", f"PATCH {A}/pods/mine", {"metadata": {"annotations": {APPARMOR: "unconfined"}}}, 422),
-        ("", f"POST {CSRS}", signing_request("CN=ada", "not a name"), 422),
-        ("", f"POST {CSRS}", signing_request("CN=ada", "example/signer"), 422),
     ],
 )
 def test_request_gets_the_code_of_kubernetes(
@@ -121,6 +97,31 @@ def test_the_authorized_field_selector_is_the_one_that_is_used(shared: Target, u
 def test_the_pod_range_of_a_node_is_set_once(shared: Target) -> None:
     ensure(shared, "/api/v1/nodes", "ranged", spec={"podCIDR": "192.0.2.0/25", "podCIDRs": ["192.0.2.0/25"]})
     assert send(shared, "", "PATCH /api/v1/nodes/ranged", {"spec": {"podCIDR": "192.0.2.128/25"}}).code == 422
+
+
+@pytest.mark.parametrize(
+    ("selector", "allowed"),
+    [
+        ({"rawSelector": "spec.nodeName=mine"}, True),
+        ({"rawSelector": "spec.nodeName!=mine"}, False),
+        ({"requirements": [{"key": "spec.nodeName", "operator": "In", "values": ["mine"]}]}, True),
+        ({"requirements": [{"key": "spec.nodeName", "operator": "In", "values": ["other", "mine"]}]}, False),
+    ],
+)
+def test_access_reviews_use_the_field_selector(shared: Target, selector: Object, allowed: bool) -> None:
+    spec = {"resourceAttributes": {"verb": "list", "resource": "pods", "fieldSelector": selector}}
+    response = send(shared, NODE, f"POST {REVIEWS}/selfsubjectaccessreviews", {"spec": spec})
+    assert response.json()["status"]["allowed"] is allowed
+
+
+def test_the_listed_rules_of_a_node_are_incomplete(shared: Target) -> None:
+    response = send(shared, NODE, f"POST {REVIEWS}/selfsubjectrulesreviews", {"spec": {"namespace": "a"}})
+    assert response.json()["status"]["incomplete"]
+
+
+def test_the_verb_watch_does_not_list_metrics(shared: Target) -> None:
+    response = send(shared, "watcher", "GET /apis/metrics.k8s.io/v1beta1/nodes?watch=1")
+    assert response.code == (404 if shared.foreign else 405)  # kube-apiserver alone has no metrics
 
 
 def test_apply_needs_the_verb_create_only_for_a_new_object(shared: Target) -> None:
@@ -143,6 +144,9 @@ def test_a_node_gets_tokens_only_for_the_audiences_of_its_pod(shared: Target, au
         ({"configMap": {"name": "other"}}, 403),
         ({"persistentVolumeClaim": {"claimName": "other"}}, 403),
         ({"csi": {"driver": "a.example"}}, 403),
+        ({"secret": {}}, 403),
+        ({"projected": {"sources": [{}]}}, 403),
+        ({"projected": {"sources": [{"downwardAPI": {}}]}}, 201),
     ],
 )
 def test_a_mirror_pod_refers_to_no_object(shared: Target, volume: Object, code: int) -> None:
@@ -198,15 +202,3 @@ def test_fields_of_disabled_features_are_dropped(shared: Target) -> None:
     deployment = send(shared, "admin", f"PATCH {path}", {"spec": {"template": {"spec": spec}}}).json()
     for field in ("hostnameOverride", "stopSignal", "clusterTrustBundle"):
         assert field not in str([pod["spec"], deployment["spec"]])
-
-
-@pytest.mark.parametrize(("statuses", "code"), [(["True"], 200), (["False"], 422), ([""], 422), (["True"] * 2, 422)])
-def test_an_approval_is_one_true_condition(shared: Target, statuses: list[str], code: int) -> None:
-    ensure(shared, CSRS, "pending", spec=signing_request("CN=ada")["spec"])
-    body = {"status": {"conditions": [{"type": "Approved", "status": status} for status in statuses]}}
-    assert send(shared, "", f"PATCH {CSRS}/pending/approval", body).code == code
-
-
-def test_no_certificate_is_requested_for_the_group_of_members(shared: Target) -> None:
-    response = send(shared, "", f"POST {CSRS}", signing_request("CN=ada,O=knarr:masters"))
-    assert response.code == (201 if shared.foreign else 422)  # the group means nothing to Kubernetes

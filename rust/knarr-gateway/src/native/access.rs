@@ -1,10 +1,10 @@
 //! authorization.k8s.io: SelfSubjectAccessReview, SubjectAccessReview and LocalSubjectAccessReview, which ask whether a
 //! user may do something, and SelfSubjectRulesReview, which lists all of a user's permissions.
 
-use knarr_authz::{Attributes, Decision, Rule, Target};
+use knarr_authz::{Attributes, Decision, Rule, Target, node_of};
 use knarr_base::User;
 use knarr_machinery::{Cause, Status};
-use knarr_value::{Value, value};
+use knarr_value::{FieldSelector, Value, value};
 
 use super::{Route, check_namespace, param, texts};
 use crate::cold::ColdRequest;
@@ -104,6 +104,7 @@ fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Stat
     let path = review.path(&["spec", "nonResourceAttributes"]);
     let asked = path.or_else(|| review.path(&["spec", "resourceAttributes"])).unwrap_or(&Value::Null);
     let text = |field: &str| asked.str_at(&[field]);
+    let selected_node = asked.get("fieldSelector").and_then(selected_node);
     let target = match path {
         Some(_) => Target::Path(text("path")),
         None => Target::Resource {
@@ -112,7 +113,7 @@ fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Stat
             subresource: text("subresource"),
             namespace: text("namespace"),
             name: text("name"),
-            node_name: None,
+            node_name: selected_node.as_deref(),
         },
     };
     let attributes = Attributes { verb: text("verb"), target };
@@ -126,6 +127,18 @@ fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Stat
     }
     answer(review, status);
     Ok(())
+}
+
+/// The node to which a review's field selector limits the request. A selector only narrows a request, so an invalid one
+/// can be ignored.
+fn selected_node(selector: &Value) -> Option<String> {
+    const FIELD: &str = "spec.nodeName";
+    let requirements = selector.get("requirements").and_then(Value::as_list).unwrap_or_default();
+    if requirements.is_empty() {
+        return FieldSelector::parse(selector.str_at(&["rawSelector"])).ok()?.requires_equal(FIELD).map(str::to_owned);
+    }
+    let of_node = requirements.iter().filter(|one| one.str_at(&["key"]) == FIELD && one.str_at(&["operator"]) == "In");
+    of_node.map(|one| texts(one.get("values"))).find(|values| values.len() == 1)?.pop()
 }
 
 fn answer(review: &mut Value, status: Value) {
@@ -145,11 +158,15 @@ fn rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result
         let rules = if rule.urls.is_empty() { &mut resources } else { &mut paths };
         rules.push(rule_value(&rule));
     }
-    let status = value!({
+    let is_node = node_of(&request.user).is_some();
+    let mut status = value!({
         "resourceRules": (Value::List(resources)),
         "nonResourceRules": (Value::List(paths)),
-        "incomplete": false
+        "incomplete": is_node
     });
+    if is_node {
+        status.set_path(&["evaluationError"], "node authorizer does not support user rule resolution");
+    }
     answer(review, status);
     Ok(())
 }

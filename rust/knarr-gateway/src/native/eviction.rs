@@ -11,7 +11,7 @@ use knarr_machinery::{Accept, Options, Request, Resource, Status, Verb};
 use knarr_value::time::Timestamp;
 use knarr_value::{LabelSelector, Value, value};
 
-use super::{Form, JSON, check_namespace, param, reply, stopped};
+use super::{Form, JSON, check_namespace, is_dry_run, param, reply, stopped};
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
 
@@ -46,6 +46,7 @@ fn created() -> Value {
 }
 
 async fn create(gateway: &Gateway, request: &ColdRequest) -> Result<(), Status> {
+    let dry_run = is_dry_run(request)?;
     let mut eviction = EVICTION.decode(gateway, request)?;
     let (namespace, name) = (param(request, "namespace"), param(request, "name"));
     check_namespace(&eviction, namespace)?;
@@ -58,7 +59,7 @@ async fn create(gateway: &Gateway, request: &ColdRequest) -> Result<(), Status> 
     let mut options = eviction.path(&["deleteOptions"]).filter(|given| !given.is_null()).cloned().unwrap_or_default();
     options.set_path(&["apiVersion"], "v1");
     options.set_path(&["kind"], "DeleteOptions");
-    if request.query.iter().any(|(key, value)| key == "dryRun" && value == "All") {
+    if dry_run {
         options.set_path(&["dryRun"], value!(["All"]));
     }
     evict(&Local { gateway, namespace }, name, options).await
@@ -230,12 +231,12 @@ impl Local<'_> {
             options.set_path(&["preconditions", "resourceVersion"], revision);
         }
         // Decided on the current pod before anything is written: if the preconditions fail, the pod stays unchanged.
+        if options.path(&["dryRun"]).is_some_and(|given| !given.is_empty()) {
+            return self.write(Verb::Delete, (PODS, name, ""), JSON, &options).await.map(drop);
+        }
         let mut tried = options.clone();
         tried.set_path(&["dryRun"], value!(["All"]));
         self.write(Verb::Delete, (PODS, name, ""), JSON, &tried).await?;
-        if options.path(&["dryRun"]).is_some_and(|given| !given.is_empty()) {
-            return Ok(());
-        }
         let changed = self.disrupt(name, &options).await?;
         if !options.str_at(&["preconditions", "resourceVersion"]).is_empty() {
             options.set_path(&["preconditions", "resourceVersion"], changed.str_at(&["metadata", "resourceVersion"]));

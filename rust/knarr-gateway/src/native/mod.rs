@@ -10,7 +10,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use knarr_base::BoxFuture;
-use knarr_machinery::Status;
+use knarr_machinery::{Cause, Status};
+use knarr_schema::FieldError;
 use knarr_value::{Value, protobuf, value};
 
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
@@ -68,10 +69,22 @@ async fn answered(
     form: Form,
     answer: Answer,
 ) -> Result<(&'static str, Vec<u8>), Status> {
+    is_dry_run(request)?;
     let mut object = form.decode(gateway, request)?;
     gateway.review_posted(request, &mut object).await?;
     answer(gateway, request, &mut object)?;
     form.encode(gateway, request, &object)
+}
+
+/// Errors: 422 for an unknown value, because its sender does not expect the request to take effect.
+fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
+    let values = || request.query.iter().filter(|(name, _)| name == "dryRun").map(|(_, value)| value.as_str());
+    if values().all(|value| value == "All") {
+        return Ok(values().next().is_some());
+    }
+    let error = FieldError::not_supported("dryRun", values().collect::<Value>(), &["All"]);
+    let cause = Cause { reason: error.reason.cause().to_owned(), message: error.message(), field: "dryRun".to_owned() };
+    Err(Status::invalid("meta.k8s.io", "CreateOptions", "", vec![cause]))
 }
 
 fn stopped() -> String {
@@ -141,7 +154,16 @@ impl Form {
         }
         value.set_path(&["apiVersion"], version);
         value.set_path(&["kind"], kind);
+        self.check_types(gateway, &value)?;
         Ok(value)
+    }
+
+    /// A field of the wrong type must not count as absent: a token would get the API's audience, for example.
+    fn check_types(&self, gateway: &Gateway, value: &Value) -> Result<(), Status> {
+        let (types, (group, version), kind) = (gateway.machinery.types(), self.group_version(), self.kind);
+        let id = types.kind(group, version, kind).ok_or_else(|| Status::internal("no such type"))?;
+        let checked = knarr_schema::decode::decode(types, id, kind, value.clone()).map(drop);
+        checked.map_err(|why| bad(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}")))
     }
 
     /// The first encoding that the client accepts and that is available.

@@ -51,11 +51,17 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
     }
     let reference = wanted.path(&["spec", "boundObjectRef"]).filter(|given| !given.is_null()).cloned();
     let found = read(gateway, "serviceaccounts", namespace, account)?;
+    let (uid, given) = (found.str_at(&["metadata", "uid"]), wanted.str_at(&["metadata", "uid"]));
+    if !given.is_empty() && given != uid {
+        let why =
+            format!("the UID in the token request ({given}) does not match the UID of the service account ({uid})");
+        return Err(Status::conflict(Resource { group: GROUP, plural: "TokenRequest" }, account, why));
+    }
     check_seconds(seconds)?;
     let issued = gateway.now();
     let mut bound = value!({
         "namespace": namespace,
-        "serviceaccount": { "name": account, "uid": (found.str_at(&["metadata", "uid"])) }
+        "serviceaccount": { "name": account, "uid": uid }
     });
     if let Some(reference) = &reference {
         bind(gateway, namespace, account, reference, &mut bound)?;
@@ -78,7 +84,7 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
     });
     let token = gateway.signer.sign(&knarr_value::json::to_vec(&claims)).map_err(Status::internal)?;
     let time = |seconds: i64| Timestamp { seconds, nanos: 0 }.rfc3339();
-    let metadata = value!({ "name": account, "namespace": namespace, "creationTimestamp": (time(issued)) });
+    let metadata = value!({ "name": account, "namespace": namespace, "uid": uid, "creationTimestamp": (time(issued)) });
     wanted.set_path(&["metadata"], metadata);
     let spec = value!({
         "audiences": (list()),
@@ -132,7 +138,15 @@ fn bind(gateway: &Gateway, namespace: &str, account: &str, reference: &Value, bo
         let what = format!("{group}/{version}, Kind={kind}");
         return Err(Status::bad_request(format!("cannot bind token to object of type {what}")));
     };
+    if name.is_empty() {
+        return Err(Status::bad_request("Name parameter required."));
+    }
     let found = read(gateway, plural, if kind == "Node" { "" } else { namespace }, name)?;
+    if kind == "Pod" && found.str_at(&["spec", "serviceAccountName"]) != account {
+        return Err(Status::bad_request(format!(
+            "cannot bind token for serviceaccount \"{account}\" to pod running with different serviceaccount name."
+        )));
+    }
     let uid = found.str_at(&["metadata", "uid"]);
     let wanted = reference.str_at(&["uid"]);
     if !wanted.is_empty() && wanted != uid {
@@ -144,11 +158,6 @@ fn bind(gateway: &Gateway, namespace: &str, account: &str, reference: &Value, bo
     }
     bound.set_path(&[&kind.to_lowercase()], value!({ "name": name, "uid": uid }));
     if kind == "Pod" {
-        if found.str_at(&["spec", "serviceAccountName"]) != account {
-            return Err(Status::bad_request(format!(
-                "cannot bind token for serviceaccount \"{account}\" to pod running with different serviceaccount name."
-            )));
-        }
         let node = found.str_at(&["spec", "nodeName"]);
         if !node.is_empty() {
             let mut claim = value!({ "name": node });

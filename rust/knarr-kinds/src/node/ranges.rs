@@ -15,6 +15,7 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
+use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, metadata};
 use knarr_value::{Value, value};
 use serde::Deserialize;
@@ -105,6 +106,32 @@ fn named(node: &Value) -> Vec<&str> {
     match node.str_at(&["spec", "podCIDR"]) {
         one if listed.is_empty() && !one.is_empty() => vec![one],
         _ => listed,
+    }
+}
+
+/// Makes `podCIDR` the first of `podCIDRs`, if a write changes either. If they disagree, `podCIDR` wins, as in
+/// Kubernetes. Otherwise the range that is reserved could differ from the one that a reader uses.
+pub fn align_fields(node: &mut Value, old: Option<&Value>) {
+    let unchanged = |field: &str| node.path(&["spec", field]) == old.and_then(|old| old.path(&["spec", field]));
+    if unchanged("podCIDR") && unchanged("podCIDRs") {
+        return;
+    }
+    let single = node.str_at(&["spec", "podCIDR"]).to_owned();
+    let first = node.path(&["spec", "podCIDRs"]).and_then(Value::as_list).and_then(|all| all.first()?.as_str());
+    match first.unwrap_or_default().to_owned() {
+        first if first == single => {}
+        first if single.is_empty() => node.set_path(&["spec", "podCIDR"], first),
+        _ => node.set_path(&["spec", "podCIDRs"], value!([(single.as_str())])),
+    }
+}
+
+/// Applied to `podCIDRs`, if they are new or changed. Otherwise one node could reserve all ranges.
+pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let ranges = scope.value.as_list().unwrap_or_default();
+    let sixes = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
+    if scope.old != Some(scope.value) && (sixes > 1 || ranges.len() - sixes > 1) {
+        let detail = "may specify no more than one CIDR for each IP family";
+        errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), detail));
     }
 }
 

@@ -1,5 +1,5 @@
 //! NodeRestriction: a kubelet may change only its own Node, its own Lease and the pods bound to it, and request tokens
-//! only for these pods. The rules that need the authorizer or X.509 are in the gateway's `node_restriction.rs`.
+//! only for these pods. The rules that need the authorizer or X.509 are in the gateway.
 
 use std::collections::BTreeSet;
 
@@ -27,8 +27,11 @@ const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["metadata", "managedFields"],
 ];
 
-/// Volumes and projections that read objects of the API, other than those named in the pod's references.
-const API_SOURCES: [(&str, &str); 7] = [
+/// Volumes and projections that read objects of the API, even if they name none.
+const API_SOURCES: [(&str, &str); 10] = [
+    ("configMap", "configmaps"),
+    ("secret", "secrets"),
+    ("azureFile", "secrets (via azureFile volumes)"),
     ("csi", "csidrivers (via CSI volumes)"),
     ("glusterfs", "endpoints (via glusterFS volumes)"),
     ("persistentVolumeClaim", "persistentvolumeclaims"),
@@ -187,7 +190,9 @@ fn referenced_resource(pod: &Value) -> Option<&'static str> {
     let volumes = list(spec, "volumes");
     let projections = volumes.iter().filter_map(|volume| volume.get("projected")).flat_map(|one| list(one, "sources"));
     let of = |source: &Value| API_SOURCES.into_iter().find(|(field, _)| source.get(field).is_some());
-    volumes.iter().chain(projections).find_map(of).map(|(_, resource)| resource)
+    let unknown = projections.clone().any(|source| source.get("downwardAPI").is_none());
+    let known = volumes.iter().chain(projections).find_map(of).map(|(_, resource)| resource);
+    known.or(unknown.then_some("an unknown source of a projected volume"))
 }
 
 fn claim(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
@@ -231,7 +236,7 @@ fn own_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result
         return deny(format!("node \"{node}\" is not allowed to modify node \"{requested}\""));
     }
     let source = ["spec", "configSource"];
-    if value.path(&source).is_some() && changes(request, value, &source) {
+    if value.path(&source).is_some_and(|new| Some(new) != request.old.and_then(|old| old.path(&source))) {
         return deny(format!("node \"{node}\" is not allowed to set a new configSource"));
     }
     let Some(old) = request.old else {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use knarr_pod::MIRROR;
 use knarr_schema::FieldError;
 use knarr_schema::rules::immutable::same;
 use knarr_schema::rules::{NULL, Scope};
@@ -36,5 +37,15 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             Some(_) => continue,
         };
         errors.push(FieldError::forbidden(path.text(), format!("existing ephemeral containers {name:?} {why}")));
+    }
+}
+
+/// Applied to a Pod on an update through the subresource. The node runs a mirror pod from its own file, so it would
+/// ignore the container.
+pub fn not_static(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let path = ["spec", "ephemeralContainers"];
+    let changed = scope.value.path(&path) != scope.old.and_then(|old| old.path(&path));
+    if changed && scope.value.path(&["metadata", "annotations", MIRROR]).is_some() {
+        errors.push(FieldError::forbidden("[]", "static pods do not support ephemeral containers"));
     }
 }

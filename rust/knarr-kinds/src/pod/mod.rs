@@ -62,6 +62,7 @@ pub const NATIVES: Natives = Natives {
         ("resourceFieldRef", Rule::With(|given| with(given, references::resource))),
         ("portNumberOrName", Rule::Plain(references::port)),
         ("ephemeralContainers", Rule::Plain(ephemeral::added)),
+        ("ephemeralNotStatic", Rule::Plain(ephemeral::not_static)),
         ("podAnnotations", Rule::Plain(annotations::of_pod)),
         ("templateAnnotations", Rule::Plain(annotations::of_template)),
         ("podUpdate", Rule::Plain(update::run)),

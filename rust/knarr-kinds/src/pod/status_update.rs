@@ -50,8 +50,22 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             }
         }
     }
+    claim_statuses(now, was, spec, &path, errors);
     addresses(now, "podIPs", "podIP", &path, errors);
     addresses(now, "hostIPs", "hostIP", &path, errors);
+}
+
+/// A pod's node may read the claims in its status, so a new entry must belong to a claim in the spec.
+fn claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    const FIELD: &str = "resourceClaimStatuses";
+    let (declared, stored) = (by_field(list(spec, "resourceClaims"), "name"), by_field(list(was, FIELD), "name"));
+    for (index, status) in list(now, FIELD).iter().enumerate() {
+        let name = text(status, "name");
+        if !declared.contains_key(name) && stored.get(name) != Some(&status) {
+            let detail = "must match the name of an entry in `spec.resourceClaims`";
+            errors.push(FieldError::invalid(path.field(FIELD).index(index).child("name"), name, detail));
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
