@@ -139,8 +139,9 @@ async def test_a_full_disk_is_named_and_nothing_remains(tmp_path: Path) -> None:
         async with own_containerd(disk):
             store = store_of(config_for(disk))
             before = await store.present()
-            with pytest.raises(AgentError, match="the disk of containerd is full; nothing was loaded"):
-                await store.load(path)
+            for _ in range(5):  # the error races with the next write
+                with pytest.raises(AgentError, match="the disk of containerd is full; nothing was loaded"):
+                    await store.load(path)
             assert await store.present() == before
             free = os.statvfs(disk)
             assert free.f_bavail * free.f_frsize > 20 << 20

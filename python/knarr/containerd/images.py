@@ -106,10 +106,10 @@ class _Sender:
         if digest in self._sent:
             return
         self._sent.add(digest)
-        begun, reference = asyncio.Event(), f"load-{uuid.uuid4()}"
+        responses, reference = asyncio.Semaphore(0), f"load-{uuid.uuid4()}"
         try:
-            async for _ in self._client.content.write(self._requests(reference, descriptor, labels, begun)):
-                begun.set()
+            async for _ in self._client.content.write(self._requests(reference, descriptor, labels, responses)):
+                responses.release()
         except AlreadyExists:
             await self._label(digest, labels)
         except Error:
@@ -118,19 +118,25 @@ class _Sender:
             raise
 
     async def _requests(
-        self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], begun: asyncio.Event
+        self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], responses: asyncio.Semaphore
     ) -> AsyncIterator[content_pb2.WriteContentRequest]:
-        """The first request asks whether the blob is there already. The others do not wait for responses."""
+        """The first request asks whether the blob is there already.
+
+        Each request waits for the response to the one before. If containerd ended the call during a write, grpcio would
+        replace its error, such as a full disk, with "Internal error from Core".
+        """
         digest, part = descriptor["digest"], self._archive.blobs[descriptor["digest"]]
         common = {"ref": reference, "total": part.size, "expected": digest}
         yield content_pb2.WriteContentRequest(action=content_pb2.STAT, **common)
-        await begun.wait()
         offset, pieces = 0, self._archive.pieces(part, PIECE_BYTES)
         while data := await asyncio.to_thread(next, pieces, b""):
-            yield content_pb2.WriteContentRequest(action=content_pb2.WRITE, offset=offset, data=data, **common)
+            request = content_pb2.WriteContentRequest(action=content_pb2.WRITE, offset=offset, data=data, **common)
+            await responses.acquire()
+            yield request
             offset += len(data)
             self._count += len(data)
             self._progress(self._count)
+        await responses.acquire()
         yield content_pb2.WriteContentRequest(action=content_pb2.COMMIT, offset=offset, labels=labels, **common)
 
     async def _label(self, digest: str, labels: Mapping[str, str]) -> None:
