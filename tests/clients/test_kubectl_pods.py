@@ -14,7 +14,6 @@ import socket
 import subprocess
 import termios
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -164,6 +163,8 @@ def pods(request: pytest.FixtureRequest) -> Iterator[Pods]:
     made = Pods(real)
     made.ok("apply", "-f", "-", stdin=PODS)
     made.ok("wait", "--for=condition=Ready", "pod/talk", "pod/serve", "--timeout=120s")
+    made.ok("wait", "--for=jsonpath={.status.phase}=Failed", "pod/once", "--timeout=120s")
+    eventually(lambda: "tick" in made.ok("logs", "talk", "-c", "one") and made.ok("logs", "talk", "-c", "two"))
     yield made
     real.ok("delete", "namespace", NAMESPACE, "--timeout=120s")
 
@@ -213,7 +214,9 @@ def test_several_logs_are_followed_at_once(pods: Pods) -> None:
     flags = ("--all-containers", "--prefix", "--tail=1")
     with pods.running("logs", "-f", "-l", "app=talk", *flags) as process:
         assert process.stdout is not None
-        lines = {process.stdout.readline() for _ in range(10)}
+        lines: set[str] = set()
+        while len(lines) < 2 and (line := process.stdout.readline()):
+            lines.add(line)
     assert lines == {"[pod/talk/one] tick\n", "[pod/talk/two] second\n"}
     assert "maximum allowed concurrency is 1" in pods.fails("logs", "-f", "talk", *flags, "--max-log-requests=1")
 
@@ -221,9 +224,9 @@ def test_several_logs_are_followed_at_once(pods: Pods) -> None:
 def test_logs_of_the_container_before_a_restart(pods: Pods) -> None:
     path = "jsonpath={.status.containerStatuses[0].restartCount}"
     eventually(lambda: int(pods.ok("get", "pod", "crash", "-o", path) or 0) >= 1)
-    assert pods.ok("logs", "crash", "-p") == "started\n"
+    eventually(lambda: pods.ok("logs", "crash", "-p") == "started\n")  # each restart removes an older container
     eventually(lambda: "CrashLoopBackOff" in pods.ok("get", "pod", "crash"))
-    assert "BackOff" in pods.ok("events", "--for", "pod/crash")
+    eventually(lambda: "BackOff" in pods.ok("events", "--for", "pod/crash"))
 
 
 def test_a_pod_that_ran_once_shows_how_it_ended(pods: Pods) -> None:
@@ -236,7 +239,7 @@ def test_a_pod_that_ran_once_shows_how_it_ended(pods: Pods) -> None:
 
 def test_an_image_that_is_not_there_is_said(pods: Pods) -> None:
     eventually(lambda: "ErrImageNeverPull" in pods.ok("get", "pod", "noimage"))
-    assert "ErrImageNeverPull" in pods.ok("events", "--for", "pod/noimage")
+    eventually(lambda: "ErrImageNeverPull" in pods.ok("events", "--for", "pod/noimage"))
 
 
 def test_exec_runs_gives_the_exit_code_and_keeps_the_streams_apart(pods: Pods) -> None:
@@ -283,22 +286,25 @@ def test_a_shell_on_a_terminal(pods: Pods) -> None:
     command = [pods.cluster.program, "-n", NAMESPACE, "exec", "-it", "serve", "--", "sh"]
     process = subprocess.Popen(command, env=pods.environment, stdin=theirs, stdout=theirs, stderr=theirs)
 
+    def expect(keys: str, output: bytes) -> None:
+        os.write(ours, keys.encode())
+        said = b""
+        while output not in said:
+            assert select.select([ours], [], [], DEADLINE_SECONDS)[0], said
+            said += os.read(ours, 65536)
+
     def ask(size: str) -> None:
         """Wait in the shell until its terminal has this size."""
-        os.write(ours, f"until [ \"$(stty size)\" = '{size}' ]; do sleep 0.1; done; echo is-$((7 * 6))\n".encode())
-        said = b""
-        while b"is-42" not in said:
-            assert select.select([ours], [], [], 20)[0], said
-            said += os.read(ours, 65536)
+        expect(f"until [ \"$(stty size)\" = '{size}' ]; do sleep 0.1; done; echo is-$((7 * 6))\n", b"is-42")
 
     try:
         ask("33 101")
         termios.tcsetwinsize(theirs, (40, 90))
         process.send_signal(signal.SIGWINCH)
         ask("40 90")
-        os.write(ours, b"sleep 100\n")
-        time.sleep(0.5)
-        os.write(ours, b"\x03exit 3\n")
+        expect("sh -c 'echo is-$((7 * 6)); exec sleep 1000'\n", b"is-42")
+        expect("\x03", b"# ")
+        os.write(ours, b"exit 3\n")
         assert process.wait(DEADLINE_SECONDS) == 3
         assert termios.tcgetattr(theirs) == before
     finally:
@@ -308,24 +314,36 @@ def test_a_shell_on_a_terminal(pods: Pods) -> None:
         os.close(theirs)
 
 
+# Runtimes connect the input of `attach` before its output, so a reply to early input may reach only the log.
+PROMPT = "until read -t 1 line; do echo ready; done"
+
+
+def converse(process: subprocess.Popen[str], line: str) -> None:
+    """Send a line to a container that runs PROMPT, once its output arrives."""
+    assert process.stdin is not None and process.stdout is not None
+    assert "ready\n" in process.stdout
+    process.stdin.write(line)
+    process.stdin.flush()
+
+
 def test_debug_starts_a_container_in_a_running_pod(pods: Pods) -> None:
     flags = ("--target=web", "--profile=general", "-i", "-q", f"--image={IMAGE}", "--image-pull-policy=Never")
-    command = ("sh", "-c", "read line; echo heard $line")
-    with pods.running("debug", "serve", "-c", "tools", *flags, "--", *command) as process:
-        assert process.stdin is not None and process.stdout is not None
-        process.stdin.write("me\n")
-        process.stdin.flush()
-        assert "heard me\n" in process.stdout
-    assert pods.ok("logs", "serve", "-c", "tools") == "heard me\n"
+    with pods.running(
+        "debug", "serve", "-c", "tools", *flags, "--", "sh", "-c", f"{PROMPT}; echo heard $line"
+    ) as process:
+        converse(process, "me\n")
+        assert process.stdout is not None and "heard me\n" in process.stdout
+    eventually(lambda: pods.ok("logs", "serve", "-c", "tools").endswith("ready\nheard me\n"))
 
 
 def test_run_ends_with_the_exit_code_of_its_container(pods: Pods) -> None:
     flags = ("-i", "--rm", "--restart=Never", f"--image={IMAGE}", "--image-pull-policy=Never")
-    command = ("sh", "-c", "read line; echo heard $line; exit 3")
-    done = pods.cluster.kubectl("-n", NAMESPACE, "run", "fresh", *flags, "--", *command, stdin="me\n")
-    assert done.code == 3
-    assert "heard me" in done.out
-    assert 'pod "fresh" deleted' in done.out
+    with pods.running("run", "fresh", *flags, "--", "sh", "-c", f"{PROMPT}; echo heard $line; exit 3") as process:
+        converse(process, "me\n")
+        assert process.stdout is not None
+        out = process.stdout.read()
+        assert process.wait() == 3
+    assert "heard me" in out and 'pod "fresh" deleted' in out
     eventually(lambda: pods.code("get", "pod", "fresh") == 1)
 
 
@@ -361,22 +379,16 @@ def test_attach_follows_the_output_of_the_first_process(pods: Pods) -> None:
     assert "tick\n" in lines, lines
 
 
-def test_run_with_rm_gives_input_to_a_pod_and_takes_it_away(pods: Pods) -> None:
-    out = pods.bytes(
-        "run",
-        "brief",
-        "--rm",
-        "-i",
-        "--quiet",
-        "--restart=Never",
-        f"--image={IMAGE}",
-        "--",
-        "sh",
-        "-c",
-        "cat; echo end",
-        stdin=b"given\n",
-    )
-    assert b"given" in out and b"end" in out, out
+def test_run_with_rm_passes_on_the_end_of_the_input_and_deletes_the_pod(pods: Pods) -> None:
+    flags = ("--rm", "-i", "--quiet", "--restart=Never", f"--image={IMAGE}")
+    with pods.running("run", "brief", *flags, "--", "sh", "-c", f"{PROMPT}; cat; echo end") as process:
+        converse(process, "\ngiven\n")
+        assert process.stdin is not None and process.stdout is not None
+        process.stdin.close()
+        process.stdin = None
+        out = process.stdout.read()
+        assert process.wait() == 0
+    assert out.endswith("given\nend\n"), out
     assert "not found" in pods.fails("get", "pod", "brief")
 
 
@@ -490,7 +502,7 @@ def test_drain_evicts_what_may_go_and_uncordon_brings_it_back(pods: Pods) -> Non
         )
         assert done.code == 0, done.err
         assert "evicted" in done.out
-        assert "Pending" in eventually(lambda: pods.ok("get", "pods", "-l", "app=move", "--no-headers"))
+        eventually(lambda: "Pending" in pods.ok("get", "pods", "-l", "app=move", "--no-headers"))
     finally:
         pods.cluster.ok("uncordon", node)
     pods.ok("rollout", "status", "deploy/move", "--timeout=120s")
