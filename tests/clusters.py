@@ -34,7 +34,7 @@ AS_NOBODY = (
     "--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search",
 )  # fmt: skip
 WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_PORTS = itertools.cycle(range(20000 + WORKER % 20 * 500, 20500 + WORKER % 20 * 500))
+_PORTS = itertools.cycle(range(11000 + WORKER % 16 * 1100, 12100 + WORKER % 16 * 1100, 20))
 
 
 @dataclass
@@ -63,9 +63,9 @@ def run(
 
 
 def free_port(address: str) -> int:
-    """A port that stays free until it is used. Each process of pytest has its own, and all lie below the range from
-    which the kernel takes ports for outgoing connections."""
-    for port in itertools.islice(_PORTS, 500):
+    """A port that stays free until it is used, like the 19 after it: a master needs several. Each process of pytest has
+    its own, all below the range from which the kernel takes ports for outgoing connections."""
+    for port in itertools.islice(_PORTS, 55):
         with socket.socket() as probe, suppress(OSError):
             probe.bind((address, port))
             return port

@@ -29,6 +29,30 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("untimed")
 
+LONGEST = (
+    "clients/test_own_kubectl.py",
+    "clients/test_kubectl_pods.py",
+    "cluster/test_lifecycle.py",
+    "cluster/agent/test_agent.py",
+    "chaos/test_etcd.py",
+    "chaos/test_kills.py",
+    "chaos/test_masters.py",
+    "cluster/test_etcd.py",
+    "cluster/test_masters.py",
+    "cluster/test_node_life.py",
+    "cluster/test_pod_network.py",
+)
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Begin with the longest files, so that all processes finish at about the same time."""
+
+    def rank(item: pytest.Item) -> int:
+        name = item.nodeid.partition("::")[0].removeprefix("tests/")
+        return LONGEST.index(name) if name in LONGEST else len(LONGEST)
+
+    items.sort(key=rank)
+
 
 @pytest.fixture(scope="session")
 def core_threads() -> None:

@@ -27,7 +27,7 @@ seed=${SEED:-1}
 # one target directory and one profile for the wheel, the tests and clippy
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
 cores=$(nproc)
-[ "$cores" -le 8 ] || cores=8
+[ "$cores" -le 8 ] || cores=8 # tests/clusters.py has ports for 16 processes
 CRATES='--workspace --exclude knarr-py --exclude knarr-sim'
 
 use_rust() {

@@ -15,8 +15,11 @@ import difflib
 import os
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+
+from polling import eventually
 
 REWRITE = bool(os.environ.get("REWRITE"))
 
@@ -89,12 +92,16 @@ class Transcript:
             parts.append(f"{step.question}\n{rule}\n{answer}\n" + (f"{rule}\n" if fenced else ""))
         return "\n".join(parts)
 
-    def play(self, ask: Callable[[str], str]) -> None:
+    def play(self, ask: Callable[[str], str], polls: Callable[[str], bool] = lambda _: False) -> None:
         """Run every question in turn, or record the answers if REWRITE is set. Fails with the differences of all
-        answers."""
+        answers. polls: whether a question is asked until it gets the recorded answer."""
         differences: list[str] = []
         for step in self.steps:
             answer = normalize(ask(step.question))
+            if answer != step.answer and not REWRITE and not differences and polls(step.question):
+                with suppress(AssertionError):  # the difference is reported below
+                    eventually(lambda step=step: normalize(ask(step.question)) == step.answer)
+                    continue
             if REWRITE:
                 step.answer = answer
             elif answer != step.answer:

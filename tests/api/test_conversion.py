@@ -18,6 +18,8 @@ from targets import Answer, Target
 
 sys.path.insert(0, str(Path(__file__).parent))
 
+import targets
+from knarr import Cluster
 from polling import eventually
 from webhooks import Review, Webhook, serving
 
@@ -106,7 +108,7 @@ class Boats:
 
     def watch(self, version: str, count: int, query: str = "") -> Callable[[], list[Object]]:
         """Opens a watch. Returns a function that waits for its next `count` events."""
-        connection = self.target.connect(timeout=20)
+        connection = self.target.connect()
         connection.request("GET", self.path(version, query=f"watch=1&{query}"))
         stream = connection.getresponse()
 
@@ -117,6 +119,17 @@ class Boats:
                 connection.close()
 
         return events
+
+
+@pytest.fixture(scope="module")
+def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
+    """Without the garbage collector. It watches every kind, and its conversions would be remembered and counted."""
+    directory = tmp_path_factory.mktemp("target")
+    if other := targets.given(directory):
+        yield other
+    else:
+        with Cluster(controllers=("namespace", "root_ca", "serviceaccount")) as made:
+            yield Target(made.kubeconfig, directory)
 
 
 @pytest.fixture(scope="module")
@@ -310,6 +323,7 @@ def test_a_wrong_answer_is_an_error(boats: Boats, answer: Any, why: str) -> None
 
 def test_only_what_needs_the_webhook_fails_with_it(boats: Boats) -> None:
     boats.make("v1", "a", address="x:1")
+    assert boats.names("v2") == ["a"]  # remembered, so the first event does not need the webhook
     events = boats.watch("v2", 2)
     if boats.target.foreign:
         time.sleep(1)

@@ -18,6 +18,7 @@ from targets import Answer, Target
 
 sys.path.insert(0, str(Path(__file__).parent))
 
+from polling import eventually
 from webhooks import Webhook, allow, change, deny, serving, slow
 
 REVIEWS = Path(__file__).with_name("reviews.json")
@@ -129,6 +130,8 @@ def test_webhooks_are_asked_what_kubernetes_asks(target: Target, webhook: Webhoo
     ]
     reviews = []
     for method, path, body, headers in steps:
+        if path.endswith("/scale"):  # a write of the controller in between would repeat the review
+            eventually(lambda: "NewReplicaSetAvailable" in str(target.get(f"{deployments}/d")["status"]))
         webhook.asked.clear()
         answer = target.http(method, path, body, headers=headers)
         assert answer.code < 300, answer.body
@@ -179,7 +182,7 @@ def test_webhooks_are_asked_again_after_a_change(target: Target, webhook: Webhoo
 def test_a_failing_webhook_counts_as_its_policy_says(target: Target, configure: Configure) -> None:
     configure("Validating", ("/broken", lambda _: None, {"failurePolicy": "Ignore"}))
     assert create(target).code == 201
-    configure("Validating", ("/slow", slow(2), {"timeoutSeconds": 1}))
+    configure("Validating", ("/slow", slow(5), {"timeoutSeconds": 1}))
     answer = create(target, "b")
     assert answer.code == 500
     expected = (

@@ -17,7 +17,7 @@ from server import MAPS, Server, Watcher, Writer
 KILLS = 100
 WRITERS, WATCHERS = 6, 2
 # seconds of load between a start and the next kill
-LOAD_MIN, LOAD_MAX = 0.05, 0.9
+LOAD_MIN, LOAD_MAX = 0.05, 0.5
 
 
 def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -2,12 +2,13 @@
 streams, and the exit code if it is not 0.
 
 The commands of a file share a folder and a namespace, which is the current one and available as $ns. `eventually
-COMMAND` repeats a command until it succeeds.
+COMMAND` repeats a command until it succeeds. `watching LINES CHANGE COMMAND` prints the first lines of a watch.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 
@@ -24,6 +25,27 @@ done
 printf '%s\\n' "$out"
 exit 1
 """
+WATCHING = """#!/bin/sh
+# Nothing tells when a watch has begun, so the change is repeated until the watch has printed enough.
+lines=$1 change=$2
+shift 2
+: >watched
+"$@" >>watched &
+eventually sh -c "$change >/dev/null; test \\$(wc -l <watched) -ge $lines"
+kill $!
+head -n "$lines" watched
+"""
+
+RECONCILED = re.compile(
+    r"\b(all|events|po|pods?|rs|rc|deploy|deployments|sts|ds|jobs?|cj|cronjob|svc|endpoints|endpointslices?"
+    r"|pdb|hpa|pvc?|quota|nodes?|crd|servicecidr)\b"
+)
+
+
+def awaits_controllers(command: str) -> bool:
+    """Whether a command only reads what controllers and agents write some time after an earlier command."""
+    verbs = set(re.findall(r"kubectl (\S+)", command))
+    return verbs <= {"get", "describe", "events"} and RECONCILED.search(command) is not None
 
 
 class Shell:
@@ -34,8 +56,9 @@ class Shell:
         real = shutil.which(kubectl)
         assert real, f"no kubectl at {kubectl}"
         (commands / "kubectl").symlink_to(real)
-        (commands / "eventually").write_text(EVENTUALLY)
-        (commands / "eventually").chmod(0o755)
+        for name, script in (("eventually", EVENTUALLY), ("watching", WATCHING)):
+            (commands / name).write_text(script)
+            (commands / name).chmod(0o755)
         kubeconfig = self.folder / "kubeconfig"
         shutil.copy(target.kubeconfig, kubeconfig)
         self.work = self.folder / "work"

@@ -14,7 +14,7 @@ from transcripts import REWRITE, read
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from shell import Shell
+from shell import Shell, awaits_controllers
 
 FILES = sorted((Path(__file__).parent / "transcripts").glob("**/*.txt" if REWRITE else "*.txt"))
 
@@ -23,6 +23,6 @@ FILES = sorted((Path(__file__).parent / "transcripts").glob("**/*.txt" if REWRIT
 def test_transcript(target: Target, path: Path) -> None:
     namespace = target.namespace(f"kubectl-{path.stem}")
     try:
-        read(path).play(Shell(target, namespace).ask)
+        read(path).play(Shell(target, namespace).ask, awaits_controllers)
     finally:
         target.drop(namespace)

@@ -46,8 +46,8 @@ def test_a_job_completes(jobs: Target) -> None:
     assert row.split()[:3] == ["done", "Complete", "3/3"]
     assert ok(jobs, "get", "job", "done", "-o", "jsonpath={.status.completedIndexes} {.status.succeeded}") == "0-2 3"
     assert ok(jobs, "get", "jobs", "--field-selector=status.successful=3", "-o", "name") == "job.batch/done\n"
-    described = ok(jobs, "describe", "job", "done")
-    assert "Completed Indexes:  0-2" in described and "Job completed" in described
+    eventually(lambda: "Job completed" in ok(jobs, "describe", "job", "done"))
+    assert "Completed Indexes:  0-2" in ok(jobs, "describe", "job", "done")
     assert ok(jobs, "delete", "job", "done").startswith('job.batch "done" deleted')
     eventually(lambda: not ok(jobs, "get", "pods", "-l", "batch.kubernetes.io/job-name=done", "-o", "name"))
 
@@ -56,7 +56,7 @@ def test_a_job_fails(jobs: Target) -> None:
     ok(jobs, "apply", "-f", "-", stdin=job("broken", 3, backoffLimit=0))
     ok(jobs, "wait", "--for=condition=failed", "--timeout=120s", "job/broken")
     assert ok(jobs, "get", "job", "broken", "--no-headers").split()[:3] == ["broken", "Failed", "0/1"]
-    assert "BackoffLimitExceeded" in ok(jobs, "describe", "job", "broken")
+    eventually(lambda: "BackoffLimitExceeded" in ok(jobs, "describe", "job", "broken"))
     assert ok(jobs, "get", "pods", "--no-headers").split()[2] == "Error"
 
 
@@ -75,6 +75,7 @@ def test_a_created_job_runs_until_it_is_suspended(jobs: Target) -> None:
 def test_jobs_of_a_cronjob(jobs: Target) -> None:
     """One created by hand, and those of the schedule."""
     spec = {"schedule": "0 0 1 1 *", "timeZone": "UTC", "jobTemplate": {"spec": {"template": template()}}}
+    spec |= {"successfulJobsHistoryLimit": 1000}  # or the Jobs that are examined below could be deleted
     body = {"apiVersion": "batch/v1", "kind": "CronJob", "metadata": {"name": "report"}, "spec": spec}
     ok(jobs, "apply", "-f", "-", stdin=json.dumps(body))
     assert ok(jobs, "create", "job", "now", "--from=cronjob/report") == "job.batch/now created\n"
@@ -84,6 +85,7 @@ def test_jobs_of_a_cronjob(jobs: Target) -> None:
     assert row.startswith("report") and "0 0 1 1 *" in row and "<none>" in row
     ok(jobs, "patch", "cj", "report", "--type=merge", "-p", '{"spec":{"schedule":"@every 1s"}}')
     eventually(lambda: "job.batch/report-" in ok(jobs, "get", "jobs", "-o", "name"))
+    ok(jobs, "patch", "cj", "report", "--type=merge", "-p", '{"spec":{"suspend":true}}')
     made = next(name for name in ok(jobs, "get", "jobs", "-o", "name").split() if "/report-" in name)
     ok(jobs, "wait", "--for=condition=complete", "--timeout=120s", made)
     eventually(lambda: ok(jobs, "get", "cj", "report", "-o", "jsonpath={.status.lastScheduleTime}"))

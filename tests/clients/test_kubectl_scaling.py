@@ -43,12 +43,13 @@ def test_an_autoscaler_scales_and_says_why(web: Target) -> None:
     ok(web, "autoscale", "deployment/web", "--min=1", "--max=3", "--cpu-percent=50")
     eventually(lambda: ok(web, "get", "deployment", "web", "-o", "jsonpath={.spec.replicas}") == "3")
     ok(web, "wait", "--for=condition=ScalingLimited", "--timeout=120s", "hpa/web")
+    rescaled = "New size: 3; reason: cpu resource utilization (percentage of request) above target"
+    eventually(lambda: rescaled in ok(web, "describe", "hpa", "web"))
     header, row = ok(web, "get", "hpa").splitlines()
     assert header.split() == ["NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE"]
     assert row.split()[:6] == ["web", "Deployment/web", "cpu:", "200%/50%", "1", "3"]
     described = ok(web, "describe", "hpa", "web")
     assert "the desired replica count is more than the maximum replica count" in described
-    assert "New size: 3; reason: cpu resource utilization (percentage of request) above target" in described
     old = json.loads(ok(web, "get", "horizontalpodautoscalers.v1.autoscaling", "web", "-o", "json"))
     assert old["spec"]["targetCPUUtilizationPercentage"] == 50
     assert old["status"]["currentCPUUtilizationPercentage"] == 200

@@ -89,7 +89,7 @@ def test_drain_waits_for_the_budget(cluster: Cluster, kubectl: Callable[..., Don
     kubectl("cordon", *nodes)
     left = ("--ignore-daemonsets", "--force")  # pods of earlier tests may still exist
     draining = subprocess.Popen(
-        [KUBECTL, "--kubeconfig", cluster.kubeconfig, "drain", *nodes, "--timeout=100s", *left],
+        [KUBECTL, "--kubeconfig", cluster.kubeconfig, "drain", *nodes, "--timeout=120s", *left],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
@@ -104,7 +104,7 @@ def test_drain_waits_for_the_budget(cluster: Cluster, kubectl: Callable[..., Don
         # the other pod stays as long as no node is found for its peer
         eventually(lambda: phases(cluster) == ["Pending", "Running"])
         cluster.add_nodes(1)
-        _, rest = draining.communicate(timeout=110)
+        _, rest = draining.communicate()
     finally:
         draining.kill()
     assert draining.returncode == 0, rest

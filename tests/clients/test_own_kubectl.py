@@ -12,7 +12,7 @@ from transcripts import read
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from shell import Shell
+from shell import Shell, awaits_controllers
 
 #: What knarr's own commands do not have.
 MISSING = ("kustomize",)
@@ -24,6 +24,6 @@ KNARR = Path(sys.executable).with_name("knarr")
 def test_transcript(target: Target, path: Path) -> None:
     namespace = target.namespace(f"kubectl-{path.stem}")
     try:
-        read(path).play(Shell(target, namespace, str(KNARR)).ask)
+        read(path).play(Shell(target, namespace, str(KNARR)).ask, awaits_controllers)
     finally:
         target.drop(namespace)

@@ -87,7 +87,7 @@ def test_owners_and_dependents_may_be_custom(made: Cluster) -> None:
     made.ok("create", "-n", "owners", "-f", "-", stdin=raft)
     made.ok("delete", "boat", "ship", "-n", "owners")
     eventually(lambda: names(made, "boats", "-n", "owners") == [])
-    assert "papers" not in names(made, "configmaps", "-n", "owners")
+    eventually(lambda: "papers" not in names(made, "configmaps", "-n", "owners"))
 
 
 def test_a_quota_counts_custom_objects(made: Cluster) -> None:
@@ -120,7 +120,7 @@ def test_a_namespace_takes_its_custom_objects_with_it(made: Cluster) -> None:
         conditions = made.json("get", "namespace", "wreck")["status"].get("conditions", [])
         left = {each["type"]: each["message"] for each in conditions if each["status"] == "True"}
         assert (
-            left["NamespaceContentRemaining"]
+            left.get("NamespaceContentRemaining")
             == "Some resources are remaining: boats.sea.example has 1 resource instances"
         )
         return True

@@ -61,7 +61,7 @@ def create_and_await_pods(made: Cluster, name: str) -> None:
     spec = {"replicas": 3, "selector": {"matchLabels": labels}, "template": template}
     body = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}
     path = "/apis/apps/v1/namespaces/default/deployments"
-    eventually(lambda: made.http("POST", path, body)[0] == 201)
+    eventually(lambda: made.http("POST", path, body)[0] in (201, 409))  # 409: an attempt that timed out has succeeded
     pods = f"/api/v1/namespaces/default/pods?labelSelector=app%3D{name}"
     eventually(lambda: len(made.http("GET", pods)[1]["items"]) == 3, step=0.02)
 
@@ -118,7 +118,7 @@ class Follower(threading.Thread):
         self.seen: list[str] = []
         context = ssl.create_default_context(cafile=str(made.data_dir / "pki" / "ca.crt"))
         context.load_cert_chain(made.data_dir / "pki" / "admin.crt", made.data_dir / "pki" / "admin.key")
-        connection = http.client.HTTPSConnection(made.address, made.port, context=context, timeout=60)
+        connection = http.client.HTTPSConnection(made.address, made.port, context=context)
         connection.request("GET", f"{MAPS}?watch=1&resourceVersion={revision}")
         self.answer = connection.getresponse()
         assert self.answer.status == 200
@@ -139,7 +139,8 @@ def test_clients_learn_what_happens_to_etcd(tmp_path: Path) -> None:
 
         def written(name: str) -> int:
             """Write as soon as etcd responds."""
-            return revision_of(eventually(lambda: done if (done := put(made, name))[0] == 201 else None))
+            code, _ = response = eventually(lambda: done if (done := put(made, name))[0] in (201, 409) else None)
+            return revision_of(response if code == 201 else made.http("GET", f"{MAPS}/{name}"))
 
         first = revision_of(put(made, "first"))
         follower = Follower(made, first)

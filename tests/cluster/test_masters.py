@@ -101,9 +101,9 @@ def test_masters_join_and_outlive_each_other(group: Group) -> None:
     # a master dies with all its processes
     for pid in [role["pid"] for role in first.status()["roles"].values()]:
         os.kill(pid, signal.SIGKILL)
-    eventually(lambda: second.kubectl("create", "configmap", "after", "--from-literal=a=b").code == 0)
-    node = json.loads(run(KNARR, "status", "-o", "json", "--data-dir", group.of("n4").data_dir).out)
-    assert node["ready"], "a node finds the masters that are left"
+    after = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "after"}, "data": {"a": "b"}})
+    eventually(lambda: second.ok("apply", "-f", "-", stdin=after))  # a write without a response may have happened
+    eventually(lambda: group.of("n4").status()["ready"])  # a node finds the masters that are left
     # it comes back
     done = run(KNARR, "up", "--detach", "--data-dir", first.data_dir)
     assert done.code == 0, done.err

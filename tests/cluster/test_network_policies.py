@@ -59,7 +59,7 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
         body = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}, "spec": spec}
         create(real, "inside", body)
 
-    assert who_reaches(real, server) == set(CLIENTS)
+    eventually(lambda: who_reaches(real, server) == set(CLIENTS))
 
     only_server = {"matchLabels": {"app": "server"}}
     policy("closed", podSelector=only_server)
@@ -77,7 +77,7 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
     guests = [{"namespaceSelector": {"matchLabels": {"team": "guests"}}}]
     policy("guests", podSelector=only_server, ingress=[{"from": guests}])
     assert eventually(lambda: who_reaches(real, server) == {"friend", "guest"})
-    assert who_reaches(real, server, 9090) == {"guest"}
+    eventually(lambda: who_reaches(real, server, 9090) == {"guest"})
 
     policy("quiet", podSelector={"matchLabels": {"app": "friend"}}, policyTypes=["Egress"])
     assert eventually(lambda: who_reaches(real, server) == {"guest"})

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,11 +17,12 @@ from typing import Any
 
 import pytest
 from clusters import KNARR, Cluster, cluster, eventually, run
+from knarr.agent.node import STATUS_PERIOD_SECONDS
 
 from .nodes import joined
 
 ADDRESSES = ("127.78.0.61", "127.78.0.62")
-GRACE_SECONDS = 12
+GRACE_SECONDS = 20  # twice the period of a Lease
 
 
 @pytest.fixture(scope="module")
@@ -82,9 +84,8 @@ def test_a_node_is_cordoned_drained_deleted_and_comes_back_with_its_agent(first:
         first.ok("uncordon", "b")
         assert "SchedulingDisabled" not in first.ok("get", "node", "b")
         first.ok("delete", "node", "b")
-        # longer than an agent needs to check its Node
-        with pytest.raises(AssertionError):
-            eventually(lambda: node(first, "b"))
+        time.sleep(STATUS_PERIOD_SECONDS + 2)  # the agent has checked its Node by then
+        assert not node(first, "b")
         assert b.down().code == 0
         assert run(KNARR, "up", "--detach", "--data-dir", b.data_dir).code == 0
         assert is_ready(first, "b")
@@ -99,7 +100,7 @@ def test_pods_of_a_dead_node_start_elsewhere(first: Cluster, tmp_path: Path) -> 
         eventually(lambda: running(first, "stays").count("c") == 2)
         for role in ("supervisor", "agent"):
             os.kill(lost.pid(role), signal.SIGKILL)
-        eventually(lambda: running(first, "stays") == [first.node] * 4, GRACE_SECONDS + 20)
+        eventually(lambda: running(first, "stays") == [first.node] * 4)
         assert not is_ready(first, "c")
         taints = {taint["key"] for taint in node(first, "c")["spec"]["taints"]}
         assert "node.kubernetes.io/unreachable" in taints

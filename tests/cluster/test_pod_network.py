@@ -107,6 +107,7 @@ def network(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[
         for name in NODES:
             container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", SCRIPT]}
             container["readinessProbe"] = {"httpGet": {"path": "/large", "port": 8080}, "periodSeconds": 1}
+            container["readinessProbe"] |= {"timeoutSeconds": 60}
             container["ports"] = [{"containerPort": 8080, "hostPort": 8088}]
             spec = {"nodeName": name, "containers": [container], "terminationGracePeriodSeconds": 0}
             metadata = {"name": name, "labels": {"app": "who", "on": name}}
@@ -143,10 +144,10 @@ def test_pods_reach_each_other_by_their_own_addresses(network: Network) -> None:
         for other, target in network.pods.items():
             said = eventually(lambda n=node, t=target: network.fetch(n, f"http://{t}:8080/cgi-bin/who"))
             assert said == f"{other} {address}"
-            assert len(network.fetch(node, f"http://{target}:8080/large")) == PAGE
+            eventually(lambda n=node, t=target: len(network.fetch(n, f"http://{t}:8080/large")) == PAGE)
     for name, namespace in network.namespaces.items():
         for other, target in network.pods.items():
-            said = network.fetch_from(namespace, f"http://{target}:8080/cgi-bin/who")
+            said = eventually(lambda n=namespace, t=target: network.fetch_from(n, f"http://{t}:8080/cgi-bin/who"))
             assert said.startswith(other), f"from the host {name}: {said!r}"
 
 
@@ -158,7 +159,7 @@ def test_services_and_names_work_from_every_host(network: Network) -> None:
                 said = eventually(lambda n=node, u=url: network.fetch(n, f"{u}/cgi-bin/who"))
                 assert said == f"{on} {own}" or (on == node and said.startswith(on)), "a pod's address is kept"
         for name, namespace in network.namespaces.items():
-            said = network.fetch_from(namespace, f"http://{address}/cgi-bin/who")
+            said = eventually(lambda n=namespace, a=address: network.fetch_from(n, f"http://{a}/cgi-bin/who"))
             assert said.startswith(f"{on} "), f"from the host {name}: {said!r}"
 
 
@@ -170,10 +171,10 @@ def test_node_ports_keep_the_clients_address_where_asked_to(network: Network) ->
     for name, address in network.addresses.items():
         said = eventually(lambda a=address: network.fetch_from(network.outside, f"http://{a}:{anywhere}/cgi-bin/who"))
         assert said.startswith("next ") and client not in said, f"by {name}: answered by way of it"
-        said = network.fetch_from(network.outside, f"http://{address}:{here}/cgi-bin/who")
-        assert said == (f"next {client}" if name == "next" else "")
-        said = network.fetch(name, f"http://{address}:{here}/cgi-bin/who")
+        url = f"http://{address}:{here}/cgi-bin/who"
+        said = eventually(lambda n=name, u=url: network.fetch(n, u))
         assert said.startswith("next "), f"a pod on {name} is led there by its node"
+        assert network.fetch_from(network.outside, url) == (f"next {client}" if name == "next" else "")
 
 
 def test_images_are_on_the_nodes_asked_for_until_they_are_removed(

@@ -85,8 +85,8 @@ def test_another_process_takes_over(client: tuple[SyncClient, str], tmp_path: Pa
                 )
 
             eventually(refused)
-            messages = [event.get("message", "") for event in api.list("events")]
-            assert any(message.startswith("Successfully assigned default/pod-7 to ") for message in messages)
+            assigned = "Successfully assigned default/pod-7 to "
+            eventually(lambda: any(event.get("message", "").startswith(assigned) for event in api.list("events")))
 
             assert not leads("second")
             first.send_signal(signal.SIGKILL)

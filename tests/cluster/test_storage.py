@@ -5,8 +5,9 @@ from __future__ import annotations
 
 import json
 
+from polling import eventually
+
 from tests.cluster.hosts import HostCluster
-from tests.clusters import eventually
 
 CLAIM = """
 apiVersion: v1
@@ -48,7 +49,7 @@ def test_data_outlives_its_pods_and_goes_with_its_claim(real: HostCluster) -> No
         real.ok("delete", "-n", "storage", "pod", "writer")
         real.ok("apply", "-n", "storage", "-f", "-", stdin=pod("reader", "cat /data/file; sleep 3600"))
         real.ok("wait", "-n", "storage", "pod/reader", "--for=condition=Ready", "--timeout=120s")
-        assert real.ok("logs", "-n", "storage", "reader") == "kept\n"
+        assert eventually(lambda: real.ok("logs", "-n", "storage", "reader")) == "kept\n"
         real.ok("delete", "-n", "storage", "pvc", "data", "--wait=false")
         assert "Terminating" in real.ok("get", "pvc", "-n", "storage", "data"), "a pod uses it"
         real.ok("delete", "-n", "storage", "pod", "reader", "--grace-period=1")
@@ -100,6 +101,7 @@ def test_each_pod_of_a_set_finds_its_own_data_again(real: HostCluster) -> None:
         real.ok("delete", "pod", "-n", "sets", "db-1")
         real.ok("rollout", "status", "-n", "sets", "statefulset/db", "--timeout=120s")
         for name, starts in (("db-0", 1), ("db-1", 2)):
-            assert real.ok("exec", "-n", "sets", name, "--", "cat", "/data/starts") == f"{name}\n" * starts
+            read = ("exec", "-n", "sets", name, "--", "cat", "/data/starts")
+            eventually(lambda read=read, expected=f"{name}\n" * starts: real.ok(*read) == expected)
     finally:
         real.ok("delete", "namespace", "sets", "--wait=false")

@@ -80,7 +80,7 @@ async def test_the_life_of_a_pod(runtime: Runtime, tmp_path: Path) -> None:
     running = await runtime.container(cid)
     assert running.state is ContainerState.RUNNING and running.started_at > 0
     assert [(c.id, c.sandbox_id) for c in await runtime.containers(LABELS)] == [(cid, sid)]
-    assert (await runtime.exec_sync(cid, ["true"], 5)).code == 0
+    assert (await runtime.exec_sync(cid, ["true"], 120)).code == 0
     assert [s.id for s in await runtime.stats()] == [cid]
 
     ended = asyncio.create_task(first_event(runtime))

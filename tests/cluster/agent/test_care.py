@@ -73,7 +73,4 @@ async def test_pods_go_for_the_disk_they_use(node: TestNode) -> None:
     status = node.status("large")
     assert status["message"].startswith("The node was low on resource: ephemeral-storage. Threshold quantity: ")
     assert {c["type"]: c.get("reason") for c in status["conditions"]}["DisruptionTarget"] == "TerminationByKubelet"
-    found = await node.api.until(
-        lambda: [c for c in node.api.get("nodes", "node-1")["status"]["conditions"] if c["status"] == "True"]  # type: ignore[index]
-    )
-    assert "DiskPressure" in {c["type"] for c in found}
+    await node.api.until(lambda: node.condition("DiskPressure")[0] == "True")

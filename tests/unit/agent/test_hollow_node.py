@@ -11,8 +11,20 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError, Metadata
 from knarr.agent.runtime import Image, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.grpc import translate
+from polling import until
 
 from tests.cluster.agent.node import NODE, TestNode
+
+
+async def until_quiet(node: TestNode) -> None:
+    """Wait until the node writes nothing but its Lease for half a second."""
+
+    async def quiet() -> bool:
+        revision = node.api.revision
+        await asyncio.sleep(0.5)
+        return node.api.revision - revision <= 1
+
+    await until(quiet)
 
 
 async def test_hollow_pods_become_ready_and_go(
@@ -24,10 +36,7 @@ async def test_hollow_pods_become_ready_and_go(
             node.run(f"p{n}", {"readinessProbe": {"tcpSocket": {"port": 80}}}, initContainers=[])
         await asyncio.gather(*(node.until_ready(f"p{n}") for n in range(20)))
         assert len({node.status(f"p{n}")["podIP"] for n in range(20)}) == 20
-        await asyncio.sleep(0.2)
-        revision = node.api.revision
-        await asyncio.sleep(0.3)
-        assert node.api.revision - revision <= 2, "an idle node writes nothing but its lease and status"
+        await until_quiet(node)
         for n in range(20):
             node.api.delete("pods", f"p{n}")
         await asyncio.gather(*(node.until_gone(f"p{n}") for n in range(20)))
@@ -107,10 +116,7 @@ async def test_what_others_write_to_the_node_counts_at_once(tmp_path: Path, monk
             }.items()
 
         await node.api.until(told)
-        await asyncio.sleep(0.3)
-        revision = node.api.revision
-        await asyncio.sleep(0.5)
-        assert node.api.revision - revision <= 1, "and nothing is told again and again beside another's condition"
+        await until_quiet(node)  # it does not write again and again beside another's condition
 
 
 async def test_a_container_that_cannot_start_in_a_dying_sandbox_is_not_to_blame(
@@ -136,6 +142,7 @@ async def test_a_container_that_cannot_start_in_a_dying_sandbox_is_not_to_blame(
             await asyncio.sleep(0.1)
         await runtime.stop_sandbox(sandbox.id)
         await node.api.until(lambda: node.container("p").get("restartCount") == 1 and node.ready("p"))
+        assert "BackOff" not in [reason for _, reason, _ in node.api.events("p")]
 
 
 @pytest.mark.parametrize("place", ["ContainerStarter.prepare_pod", "container_spec"])

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.agent.logs import LogOptions, last_lines, parse_line, read, rotate, tail_offset
-from polling import DEADLINE_SECONDS
+from polling import DEADLINE_SECONDS, until
 
 
 def line(second: int, text: str, tag: str = "F") -> bytes:
@@ -81,11 +81,11 @@ async def test_follow_goes_on_over_a_rotation_until_the_container_ends(log: Path
             got.extend(chunk)
 
     task = asyncio.create_task(follow())
-    await asyncio.sleep(0.15)
-    await asyncio.to_thread(append, log, line(4, "four"))
+    await asyncio.sleep(0)  # it opens the log before it first waits
+    append(log, line(4, "four"))
     rotate(log, 5, 0.0)
-    await asyncio.to_thread(log.write_bytes, line(5, "five"))
-    await asyncio.sleep(0.4)
+    append(log, line(5, "five"))
+    await until(lambda: b"five" in got)
     alive = False
     await asyncio.wait_for(task, DEADLINE_SECONDS)
     assert bytes(got) == b"four\nfive\n"

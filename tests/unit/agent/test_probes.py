@@ -8,8 +8,9 @@ from typing import Any, cast
 
 from knarr.agent.probes import ContainerProbes, Target
 from knarr.agent.runtime import ExecResult, Runtime
+from polling import until
 
-PROBE = {"exec": {"command": ["ready"]}, "periodSeconds": 10}
+PROBE = {"exec": {"command": ["ready"]}, "periodSeconds": 3600}
 
 
 class Listens:
@@ -37,7 +38,7 @@ async def test_a_container_that_listens_a_moment_later_is_ready_long_before_the_
     )
     assert not probes.state.ready
     try:
-        await asyncio.wait_for(changed.wait(), 5)
+        await until(changed.is_set)
         assert probes.state.ready and len(failed) == 2
         await asyncio.sleep(1)
         assert runtime.asked == 3, "a ready container is asked once per period"

@@ -7,10 +7,11 @@ import asyncio
 import copy
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.agent.reporter import Reporter, status_patch
-from polling import DEADLINE_SECONDS
+from polling import until
 
 from tests.cluster.agent.fake_api import _merge
 
@@ -91,7 +92,9 @@ async def test_what_others_overwrite_is_taken_back_once() -> None:
     task.cancel()
 
 
-async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made() -> None:
+async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.agent.reporter.STEP_SECONDS", 3600)
+    monkeypatch.setattr("knarr.agent.reporter.INTERVAL_SECONDS", 2)
     api = OneObject()
     reporter = Reporter(api, api.pod)  # type: ignore[arg-type]
     task = asyncio.create_task(reporter.run())
@@ -99,13 +102,11 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made() -> N
     await asyncio.sleep(0.01)
     assert not api.patches, "what only says what is being done waits for what comes of it"
     reporter.offer(running("True"))
-    await asyncio.sleep(0.01)
+    await until(lambda: api.patches)
     assert len(api.patches) == 1 and api.pod["status"]["phase"] == "Running", "what is waited for goes at once"
     for n in range(5):
         reporter.offer(running("True", message=str(n)))
         await asyncio.sleep(0)
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while api.pod["status"].get("message") != "4":  # noqa: ASYNC110 - the API here tells nobody
-            await asyncio.sleep(0.01)
+    await until(lambda: api.pod["status"].get("message") == "4")
     assert len(api.patches) == 2
     task.cancel()

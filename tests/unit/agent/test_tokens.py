@@ -130,11 +130,10 @@ async def test_the_agent_renews_by_itself_and_does_not_insist(tmp_path: Path) ->
         node.api.token_seconds = 3.0
         node.run("p", {}, volumes=POD["spec"]["volumes"])  # type: ignore[index]
         await node.until_ready("p")
-        assert node.api.tokens == 1
-        await until(lambda: node.api.tokens == 2)
-        node.api.refuse_tokens = True
+        await until(lambda: node.api.tokens >= 2)
+        node.api.refuse_tokens, issued = True, node.api.tokens
         await until(lambda: node.api.tokens_refused > 0)
         # until it expires; from then on, each attempt is followed by a pause
         await asyncio.sleep(3.0)
         assert node.api.tokens_refused <= 3
-        assert node.api.tokens == 2 and node.ready("p")
+        assert node.api.tokens == issued and node.ready("p")

@@ -21,7 +21,7 @@ from knarr.client.http import Step, Written
 from knarr.client.informer import ObjectSink
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.client.protocol import Preconditions
-from polling import DEADLINE_SECONDS
+from polling import DEADLINE_SECONDS, until
 
 PODS = Resource("", "v1", "pods", "Pod")
 LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
@@ -229,12 +229,10 @@ async def test_a_follower_returns_as_soon_as_its_client_reaches_the_server() -> 
     async with HttpClient(Connection((f"http://127.0.0.1:{port}",))) as client:
         follower = Follower(client, PODS, View([]), lambda: None)
         running = asyncio.create_task(follower.run())
-        async with asyncio.timeout(DEADLINE_SECONDS):
-            while not follower.failures:  # noqa: ASYNC110 - it only counts them
-                await asyncio.sleep(0.01)
+        await until(lambda: follower.failures >= 3)
         async with serving(handler, port):
             await client.get(PODS, "a", "n")
-            async with asyncio.timeout(0.5):  # its own next attempt would be after 0.8 s
+            async with asyncio.timeout(3):  # its own next attempt would be after 3.2 s or more
                 await follower.synced.wait()
             running.cancel()
 

@@ -19,7 +19,7 @@ from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.runner import Runner
-from polling import DEADLINE_SECONDS
+from polling import until
 
 PODS = Resource("", "v1", "pods", "Pod")
 
@@ -90,9 +90,7 @@ async def test_a_status_is_written_at_most_once_in_a_tenth_of_a_second_and_its_l
         wanted[0] = count
         runner.queue.add("n/o")
         await asyncio.sleep(0.005)
-    async with asyncio.timeout(DEADLINE_SECONDS):
-        while written[-1] != 30:  # noqa: ASYNC110 - what is waited for is a list of this test
-            await asyncio.sleep(0.005)
+    await until(lambda: written[-1:] == [30])
     assert len(written) - 1 <= 1 + (time.monotonic() - began) / 0.1
     running.cancel()
 

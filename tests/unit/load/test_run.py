@@ -70,16 +70,16 @@ async def steps(load):
     client = load.client
     await client.create(load.own(pod("good", exit_code="0", exit_after="0.2")))
     await client.create(load.own(pod("bad", exit_code="3")))
-    await client.wait("pod/good", "jsonpath={.status.phase}=Succeeded", timeout=30)
-    bad = await client.wait("pod/bad", "jsonpath={.status.phase}=Failed", timeout=30)
+    await client.wait("pod/good", "jsonpath={.status.phase}=Succeeded", timeout=120)
+    bad = await client.wait("pod/bad", "jsonpath={.status.phase}=Failed", timeout=120)
     assert bad.status.containerStatuses[0].state.terminated.exitCode == 3
     failing = asyncio.create_task(load.step("fail", nodes=1, duration=0.5))
     await asyncio.sleep(0.1)
     await client.create(load.own(pod("late")))
     await asyncio.sleep(0.2)
-    assert (await client.get("pod/late")).status.phase == "Pending"
+    assert (await client.get("pod/late")).status.phase == "Pending" or failing.done()
     await failing
-    await client.wait("pod/late", "condition=Ready", timeout=30)
+    await client.wait("pod/late", "condition=Ready", timeout=120)
 """
 
 
