@@ -104,6 +104,7 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkey
     reporter.offer(running("True"))
     await until(lambda: api.patches)
     assert len(api.patches) == 1 and api.pod["status"]["phase"] == "Running", "what is waited for goes at once"
+    monkeypatch.setattr("knarr.agent.reporter.STEP_SECONDS", 2)
     for n in range(5):
         reporter.offer(running("True", message=str(n)))
         await asyncio.sleep(0)
