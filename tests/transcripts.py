@@ -44,6 +44,8 @@ MASKS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (r"(?<=in record \()\d+", "RV"),
         # the beginning of a klog line
         (r"(?m)^[WIE]\d{4} \d\d:\d\d:\d\d\.\d+ +\d+ ", "LOG "),
+        # kubectl sometimes reports that its own timeout has ended its watch
+        (r"LOG reflector\.go.*very short watch.*\n?", ""),
         (r"(?<=current: )\d+", "RV"),
         (rf"(?<=kube-api-access-){RANDOM}{{5}}\b", "RANDOM"),
         # Go prints the difference of two structs, with spaces that vary on purpose

@@ -40,7 +40,7 @@ def test_top(web: Target) -> None:
 
 
 def test_an_autoscaler_scales_and_says_why(web: Target) -> None:
-    ok(web, "autoscale", "deployment/web", "--min=1", "--max=3", "--cpu-percent=50")
+    ok(web, "autoscale", "deployment/web", "--min=1", "--max=3", "--cpu=50%")
     eventually(lambda: ok(web, "get", "deployment", "web", "-o", "jsonpath={.spec.replicas}") == "3")
     ok(web, "wait", "--for=condition=ScalingLimited", "--timeout=120s", "hpa/web")
     rescaled = "New size: 3; reason: cpu resource utilization (percentage of request) above target"

@@ -117,6 +117,8 @@ def _message(place: Place, how: How) -> str:
     if how.short:
         return str(place)
     operation = "force deleted" if how.grace == 0 else "deleted"
+    if place.served.resource.namespaced:
+        operation += f" from {place.namespace} namespace"
     operation += {"client": " (dry run)", "server": " (server dry run)"}.get(how.dry, "")
     return f'{str(place).partition("/")[0]} "{place.name}" {operation}'
 

@@ -45,7 +45,6 @@ def metadata(
     name: str = "", *, labels: Mapping[str, str] | None = None, annotations: Mapping[str, str] | None = None
 ) -> Object:
     meta: Object = {"name": name} if name else {}
-    meta["creationTimestamp"] = None
     for field, values in (("labels", labels), ("annotations", annotations)):
         if values:
             meta[field] = {key: values[key] for key in sorted(values)}

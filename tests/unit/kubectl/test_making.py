@@ -73,7 +73,7 @@ def test_number_or_name() -> None:
 
 
 def test_metadata_is_in_the_order_of_kubernetes() -> None:
-    assert list(metadata("a", labels={"b": "c"}, annotations={})) == ["name", "creationTimestamp", "labels"]
+    assert list(metadata("a", labels={"b": "c"}, annotations={})) == ["name", "labels"]
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,11 @@ _SCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "Hor
 
 def _autoscale(session: Session, line: Line) -> None:
     flags = line.flags
+    if flags.is_given("cpu-percent"):
+        session.warn(
+            "Flag --cpu-percent has been deprecated, Use --cpu with percentage or resource quantity format "
+            "(e.g., '70%' for utilization or '500m' for milliCPU)."
+        )
     if flags.max < 1:
         raise CommandError(f"--max=MAXPODS is required and must be at least 1, max: {flags.max}")
     if flags.max < flags.min:
@@ -85,7 +90,7 @@ COMMAND = Command(
         Flag("min", "The least number of pods. Negative: the server decides.", default=-1),
         Flag("max", "The greatest number of pods.", default=-1, required=True),
         Flag("cpu", "The load to aim for: a percentage of the pods' requests, or an amount such as 500m."),
-        Flag("cpu-percent", "The same as --cpu, as a percentage.", default=-1),
+        Flag("cpu-percent", "Deprecated: the same as --cpu, as a percentage.", default=-1),
         Flag("memory", "The use of memory to aim for: a percentage of the pods' requests, or an amount such as 1Gi."),
         Flag("name", "The name of the autoscaler. By default that of the object."),
     ),

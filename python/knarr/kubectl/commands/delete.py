@@ -70,7 +70,7 @@ def _confirmed(session: Session, found: list[tuple[Place, str]]) -> list[tuple[P
     session.say(f"You are about to delete the following {len(found)} resource(s):")
     for place, _ in found:
         session.say(str(place))
-    session.say("Do you want to continue? (y/n): ", end="")
+    session.say("Do you want to continue? (y/N): ", end="")
     sys.stdout.flush()
     if sys.stdin.readline().strip().lower() == "y":
         return found

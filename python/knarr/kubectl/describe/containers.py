@@ -46,7 +46,10 @@ def _identity(text: Text, container: Object, status: Object | None) -> None:
     if status is not None:
         text.field("Image ID", status.get("imageID", ""))
     for title, field in (("Port", "containerPort"), ("Host Port", "hostPort")):
-        ports = [f"{port.get(field, 0)}/{port.get('protocol', '')}" for port in container.get("ports") or []]
+        ports = [
+            f"{port.get(field, 0)}/{port.get('protocol', '')}" + (f" ({port['name']})" if port.get("name") else "")
+            for port in container.get("ports") or []
+        ]
         text.field(f"{title}s" if len(ports) > 1 else title, commas(ports) or "<none>")
     seccomp(text, text.inside(), container)
 
