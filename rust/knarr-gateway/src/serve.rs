@@ -288,6 +288,10 @@ impl Gateway {
         body: Upload,
         upgrade: Option<hyper::upgrade::OnUpgrade>,
     ) -> Reply {
+        if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
+            // A client that has just created a CRD looks for its kind in discovery.
+            self.definitions.caught_up().await;
+        }
         if let Some(found) = &call.info.resource {
             let mut registry = self.machinery.registry();
             // Custom kinds are in groups of their own.

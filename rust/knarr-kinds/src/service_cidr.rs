@@ -78,7 +78,8 @@ fn ranges_of(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// An IPAddress owns its address, unless it belongs to a Service, which owns it itself.
+/// An IPAddress owns its address, unless it belongs to a Service, which owns it itself. A controller writes those of
+/// Services, possibly after the Service has released the address, so they never take it.
 #[derive(Deserialize)]
 struct Addresses {}
 
@@ -91,7 +92,9 @@ impl Behavior for Addresses {
         _subresource: &str,
     ) -> Result<Claims, Refusal> {
         let mut claims = Claims { holder: metadata::name(new).to_owned(), ..Claims::default() };
-        claims.take = address_key(new).filter(|key| cluster.holder(key).is_none()).into_iter().collect();
+        if new.str_at(&["metadata", "labels", "ipaddress.kubernetes.io/managed-by"]) != "ipallocator.k8s.io" {
+            claims.take.extend(address_key(new).filter(|key| cluster.holder(key).is_none()));
+        }
         Ok(claims)
     }
 
