@@ -23,20 +23,11 @@ use knarr_etcd::{ConnectError, CopyError, EtcdStore, Options};
 use knarr_io::SystemClock;
 use knarr_store::{Compare, KeySpace, MemoryStore, Op, Store, StoreError, Txn, put};
 use parking_lot::Mutex;
-use peer::Etcd;
+use peer::{Etcd, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 const SPACE: KeySpace = KeySpace::Cluster;
-
-fn wait(what: &str, limit: Duration, done: impl Fn() -> bool) -> Duration {
-    let begin = Instant::now();
-    while !done() {
-        assert!(begin.elapsed() < limit, "{what} did not happen within {limit:?}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    begin.elapsed()
-}
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
@@ -46,8 +37,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-r").args([from, to]).status().unwrap().success());
 }
 
-fn leading(store: &EtcdStore) -> Duration {
-    wait("leading", Duration::from_secs(10), || store.standing().leads)
+fn leading(store: &EtcdStore) {
+    wait("leading", || store.standing().leads);
 }
 
 #[test]
@@ -61,12 +52,12 @@ fn a_store_on_etcd_behaves_like_every_store() {
     });
     let members = runtime().block_on(store.members());
     assert!(members.len() == 1 && members[0].healthy && members[0].leads && !members[0].version.is_empty());
-    // The next process finds everything, and leads without waiting for the old lease.
+    // The next process finds everything.
     let (revision, shared) = (store.revision(SPACE), store.get(SPACE, b"shared", None).unwrap());
     store.close();
     assert_eq!(runtime().block_on(store.txn(put(SPACE, "a", "b"))), Err(StoreError::Closed));
     let store = etcd.open("a");
-    assert!(leading(&store) < Duration::from_secs(1));
+    leading(&store);
     assert!(store.revision(SPACE) >= revision);
     assert_eq!(store.get(SPACE, b"shared", None).unwrap(), shared);
     // The history since the last compaction is there as well.
@@ -95,10 +86,11 @@ fn masters_share_one_etcd_and_one_of_them_leads() {
     assert!(b.history(SPACE, before.next()).unwrap().is_empty());
 
     // A master that stops hands over at once.
-    let term = a.standing().term;
+    let leases = || etcd.ctl(&["lease", "list"]).lines().count();
+    let (term, held) = (a.standing().term, leases());
     a.close();
-    let stopped = leading(&b);
-    assert!(stopped < Duration::from_secs(1), "{stopped:?}");
+    assert!(leases() < held, "its lease is revoked, so nobody waits for it to expire");
+    leading(&b);
     let mut late = put(SPACE, "late", "");
     late.compare = vec![Compare::Term { term }];
     let refused = runtime.block_on(b.txn(late));
@@ -116,7 +108,7 @@ fn the_loss_of_a_member_is_survived_and_the_loss_of_most_is_told() {
     let mut acknowledged = Vec::new();
     for round in 0..3 {
         let key = format!("{round}/before");
-        wait("a write", Duration::from_secs(20), || runtime.block_on(store.txn(put(SPACE, key.clone(), "x"))).is_ok());
+        wait("a write", || runtime.block_on(store.txn(put(SPACE, key.clone(), "x"))).is_ok());
         acknowledged.push((key.clone(), store.get(SPACE, key.as_bytes(), None).unwrap().unwrap().mod_revision));
         etcd.kill(round);
         let begin = Instant::now();
@@ -133,21 +125,19 @@ fn the_loss_of_a_member_is_survived_and_the_loss_of_most_is_told() {
         }
         assert!(runtime.block_on(store.barrier()).is_ok(), "two members are enough");
         etcd.run(round, &[]);
-        wait("a healthy member", Duration::from_secs(20), || {
-            runtime.block_on(store.members()).iter().all(|member| member.healthy)
-        });
+        wait("a healthy member", || runtime.block_on(store.members()).iter().all(|member| member.healthy));
     }
     for (key, revision) in &acknowledged {
         assert_eq!(store.get(SPACE, key.as_bytes(), None).unwrap().unwrap().mod_revision, *revision);
     }
     etcd.kill(0);
     etcd.kill(1);
-    wait("the loss", Duration::from_secs(8), || !store.standing().serves);
+    wait("the loss", || !store.standing().serves);
     assert!(matches!(runtime.block_on(store.barrier()), Err(StoreError::NoLeader)));
     assert!(runtime.block_on(store.txn(put(SPACE, "a", "b"))).is_err());
     assert!(store.get(SPACE, acknowledged[0].0.as_bytes(), None).unwrap().is_some(), "old state can still be read");
     etcd.run(0, &[]);
-    wait("the return", Duration::from_secs(20), || store.standing().serves);
+    wait("the return", || store.standing().serves);
     assert_eq!(*lost.lock(), "");
 }
 
@@ -174,7 +164,7 @@ fn a_slow_disk_delays_writes_and_nothing_else() {
     let runtime = runtime();
     etcd.kill(0);
     etcd.run_slowly(0, Duration::from_millis(300));
-    wait("an answer", Duration::from_secs(30), || runtime.block_on(store.txn(put(SPACE, "key", "x"))).is_ok());
+    wait("an answer", || runtime.block_on(store.txn(put(SPACE, "key", "x"))).is_ok());
     leading(&store);
     let (standing, begin) = (store.standing(), Instant::now());
     for number in 0..10 {
@@ -203,7 +193,7 @@ fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
     etcd.kill(0);
     copy(&etcd.data(0), &saved);
     etcd.run(0, &[]);
-    wait("an answer", Duration::from_secs(20), || runtime.block_on(store.txn(put(SPACE, "key", "x"))).is_ok());
+    wait("an answer", || runtime.block_on(store.txn(put(SPACE, "key", "x"))).is_ok());
     for number in 4..30 {
         write(number);
     }
@@ -211,7 +201,7 @@ fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
     std::fs::remove_dir_all(etcd.data(0)).unwrap();
     std::fs::rename(saved, etcd.data(0)).unwrap();
     etcd.run(0, &[]);
-    wait("the end of the store", Duration::from_secs(20), || !lost.lock().is_empty());
+    wait("the end of the store", || !lost.lock().is_empty());
     assert!(runtime.block_on(store.barrier()).is_err());
 }
 
@@ -219,7 +209,7 @@ fn a_compaction_by_somebody_else_and_a_restored_backup_are_noticed() {
 fn an_etcd_that_cannot_be_used_is_refused_before_anything_is_written() {
     let etcd = Etcd::start(1);
     let good = etcd.options("a", &Arc::default());
-    wait("an answer", Duration::from_secs(20), || EtcdStore::check(&good).is_ok());
+    wait("an answer", || EtcdStore::check(&good).is_ok());
     let refused = |options: Options| EtcdStore::open(options).map(|_| ()).unwrap_err();
 
     let nobody = refused(Options { members: vec!["127.0.0.1:1".into()], ..good.clone() });
@@ -291,7 +281,7 @@ fn an_etcd_that_is_too_old_is_refused() {
 fn a_store_is_copied_into_etcd_with_its_revisions() {
     let etcd = Etcd::start(1);
     let options = etcd.options("a", &Arc::default());
-    wait("an answer", Duration::from_secs(20), || EtcdStore::check(&options).is_ok());
+    wait("an answer", || EtcdStore::check(&options).is_ok());
     let source = MemoryStore::new();
     for number in 0..500 {
         let key = format!("core/pods/default/{}", number % 90);

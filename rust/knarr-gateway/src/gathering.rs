@@ -99,6 +99,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
 mod tests {
     use std::time::Instant;
 
+    use futures_util::FutureExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
@@ -112,13 +113,11 @@ mod tests {
         company.bookmark();
         connection.write_all(b"a").await.expect("written");
         assert!(began.elapsed() >= PATIENCE);
-        let began = Instant::now();
         company.bookmark();
-        assert!(tokio::time::timeout(PATIENCE / 10, connection.write_all(b"b")).await.is_err());
+        assert!(connection.write_all(b"b").now_or_never().is_none());
         company.other();
         company.bookmark();
-        connection.write_all(b"bc").await.expect("written");
-        assert!(began.elapsed() < PATIENCE);
+        connection.write_all(b"bc").now_or_never().expect("without waiting").expect("written");
         let mut got = [0; 3];
         far.read_exact(&mut got).await.expect("read");
         assert_eq!(&got, b"abc");

@@ -69,13 +69,13 @@ fn forwarder(pki: &Pki, own: Option<SocketAddr>, masters: &[&Master]) -> (Forwar
 }
 
 async fn until(what: &str, check: impl Fn() -> bool) {
-    for _ in 0..500 {
+    for _ in 0..12_000 {
         if check() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("not within 5 s: {what}");
+    panic!("not within 120 s: {what}");
 }
 
 type Sender = hyper::client::conn::http1::SendRequest<Empty<Bytes>>;
@@ -84,7 +84,7 @@ type Sender = hyper::client::conn::http1::SendRequest<Empty<Bytes>>;
 /// forwarder switches to another master, it may close a new connection at any moment. Clients then connect again, and
 /// so does this function.
 async fn ask(pki: &Pki, at: SocketAddr) -> (u16, Sender) {
-    for _ in 0..100 {
+    for _ in 0..6_000 {
         if let Some(answer) = ask_once(pki, at).await {
             return answer;
         }

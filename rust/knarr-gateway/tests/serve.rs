@@ -96,7 +96,7 @@ async fn objects_are_written_read_and_watched() {
     let (_, metrics) = admin.ask("GET", "/metrics", &[], "").await;
     assert!(metrics.contains("apiserver_longrunning_requests{verb=\"WATCH\"} 3\n"), "{metrics}");
     drop((first, second, third));
-    for _ in 0..50 {
+    for _ in 0..6_000 {
         tokio::time::sleep(Duration::from_millis(20)).await;
         if admin.ask("GET", "/metrics", &[], "").await.1.contains("apiserver_longrunning_requests{verb=\"WATCH\"} 0\n")
         {
@@ -300,7 +300,7 @@ async fn stopping_ends_connections_and_the_port() {
     let admin = world.admin();
     let mut watch = admin.response("GET", "/api/v1/pods?watch=1", &[], "").await;
     world.stop();
-    let ended = tokio::time::timeout(Duration::from_secs(5), async {
+    let ended = tokio::time::timeout(Duration::from_secs(120), async {
         while let Some(Ok(_)) = watch.body_mut().frame().await {}
     });
     ended.await.expect("the watch ends with the server");

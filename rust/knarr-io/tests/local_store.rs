@@ -179,13 +179,17 @@ fn sinks_see_every_revision_in_order_before_the_writer_is_answered_and_leases_en
         assert_eq!(*seen.0.lock().unwrap(), (2..=201).collect::<Vec<u64>>());
         assert!(store.stats().syncs < 100, "many transactions to a sync: {:?}", store.stats());
 
-        store.lease_grant(9, 1).await.unwrap();
+        store.lease_grant(9, 3).await.unwrap();
         let mut leased = put(KeySpace::Etcd, "leased", "v");
         leased.then = vec![knarr_store::Op::Put { key: "leased".into(), value: "v".into(), lease: 9 }];
         store.txn(leased).await.unwrap();
         assert!(store.get(KeySpace::Etcd, b"leased", None).unwrap().is_some());
-        tokio::time::sleep(Duration::from_millis(1_300)).await;
-        assert!(store.get(KeySpace::Etcd, b"leased", None).unwrap().is_none());
+        let expired = async {
+            while store.get(KeySpace::Etcd, b"leased", None).unwrap().is_some() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), expired).await.expect("the lease ends");
         assert!(store.lease(9).await.is_err());
         assert_eq!(store.barrier().await, Ok(Revision(201)));
     });

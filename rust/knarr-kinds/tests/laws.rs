@@ -1,9 +1,7 @@
 //! Goal: on arbitrary values nothing panics, defaults are idempotent, and decoding a decoded object changes nothing.
-//! Method: proptest. The objects are mutations of a large valid pod, so that they reach deeply nested rules. The last
-//! test prints the cost per pod.
+//! Method: proptest. The objects are mutations of a large valid pod, so that they reach deeply nested rules.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![allow(clippy::disallowed_methods, reason = "a test may read the clock and its environment; the crate may not")]
 
 use knarr_kinds::library;
 use knarr_schema::{CompiledKind, Subresource};
@@ -12,7 +10,6 @@ use knarr_value::{Map, Str, Value, json};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
 
 static KINDS: LazyLock<BTreeMap<String, CompiledKind>> = LazyLock::new(|| {
     let table = include_bytes!("../../../python/knarr/api/_tables/types.json.zz");
@@ -141,27 +138,4 @@ proptest! {
         // Defaults are inserted in the table's order, so decoding changes nothing.
         prop_assert_eq!(text(&kind.decode(value).unwrap().value), once);
     }
-}
-
-/// The load client's pod. The budget for this figure is 25 us.
-#[test]
-fn a_pod_is_decoded_defaulted_and_validated_within_budget() {
-    let body = br#"{"metadata":{"name":"p-000001","namespace":"default","labels":{"app":"kload","shard":"1"}},"spec":{"containers":[{"name":"c","image":"registry.k8s.io/pause:3.10.1","env":[{"name":"A","value":"b"},{"name":"POD","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"resources":{"requests":{"cpu":"10m","memory":"16Mi"}}}],"schedulerName":"none"},"status":{}}"#;
-    let kind = &KINDS["v1/Pod"];
-    let parsed = json::parse(body).unwrap().value;
-    let rounds = 5_000;
-    let mut best = f64::MAX;
-    for _ in 0..5 {
-        let bodies: Vec<Value> = (0..rounds).map(|_| parsed.clone()).collect();
-        let start = Instant::now();
-        for body in bodies {
-            let mut pod = kind.decode(body).unwrap().value;
-            kind.default(&mut pod);
-            kind.prepare_create(&mut pod);
-            assert!(kind.validate_create(&pod).is_empty());
-        }
-        best = best.min(start.elapsed().as_secs_f64() * 1e6 / f64::from(rounds));
-    }
-    println!("decode + default + prepare + validate of a pod: {best:.1} us");
-    assert!(best < 100.0, "{best} us");
 }

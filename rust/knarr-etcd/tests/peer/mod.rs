@@ -15,6 +15,8 @@ use knarr_io::SystemClock;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 
+const DEADLINE: Duration = Duration::from_secs(120);
+
 /// The program: $ETCD, or what tests/etcd.sh prints.
 fn program(name: &str) -> PathBuf {
     static ETCD: OnceLock<PathBuf> = OnceLock::new();
@@ -38,8 +40,21 @@ pub struct Etcd {
     running: Mutex<Vec<Option<Child>>>,
 }
 
+/// A port below the range of outgoing connections, which could take it before etcd starts or while it is down.
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static COUNT: AtomicUsize = AtomicUsize::new(0);
+    let first = std::process::id() as usize * 100;
+    std::iter::repeat_with(|| u16::try_from(12_000 + (first + COUNT.fetch_add(1, Ordering::Relaxed)) % 8_000).unwrap())
+        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .unwrap()
+}
+
+pub fn wait(what: &str, mut done: impl FnMut() -> bool) {
+    let begin = Instant::now();
+    while !done() {
+        assert!(begin.elapsed() < DEADLINE, "{what} did not happen within {DEADLINE:?}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 /// A CA and a certificate for loopback, for servers and clients: `NAME-ca.crt`, `NAME.crt`, `NAME.key`.
@@ -158,7 +173,7 @@ impl Etcd {
         loop {
             match EtcdStore::open(options.clone()) {
                 Ok(store) => return store,
-                Err(ConnectError::Unanswered { .. }) if begin.elapsed() < Duration::from_secs(30) => {
+                Err(ConnectError::Unanswered { .. }) if begin.elapsed() < DEADLINE => {
                     std::thread::sleep(Duration::from_millis(50));
                 }
                 Err(error) => panic!("{error}"),

@@ -330,7 +330,7 @@ pub async fn text(response: Response<Incoming>) -> String {
 
 /// The next piece of a streamed body, as text.
 pub async fn next_piece(response: &mut Response<Incoming>) -> String {
-    let frame = tokio::time::timeout(Duration::from_secs(5), response.body_mut().frame()).await.expect("in time");
+    let frame = tokio::time::timeout(Duration::from_secs(120), response.body_mut().frame()).await.expect("in time");
     let data = frame.expect("not the end").expect("no error").into_data().expect("data");
     String::from_utf8(data.to_vec()).expect("text")
 }

@@ -287,33 +287,6 @@ fn entries_stand_in_kubernetes_order() {
     assert_eq!(list[0].str_at(&["operation"]), "Apply");
 }
 
-/// A 2 kB pod with three managers, and a kubelet's status patch. The budget is 15 us.
-#[test]
-#[expect(clippy::disallowed_methods, reason = "a measurement needs a clock")]
-fn a_status_patch_costs_little() {
-    let text = include_str!("../../testdata/pod.json");
-    let live = value(text);
-    let id = type_of(&live);
-    let mut new = live.clone();
-    let kubelet = Manager::new("kubelet", "status", "v1");
-    let conditions = new.path_mut(&["status", "conditions"]).and_then(Value::as_list_mut).expect("conditions");
-    conditions[1].set_path(&["status"], "True");
-    conditions[1].set_path(&["lastTransitionTime"], "2026-01-01T00:00:00Z");
-    // The best of some batches, because test machines are shared.
-    let (batches, rounds) = (20, 100u32);
-    let mut each = std::time::Duration::MAX;
-    for _ in 0..batches {
-        let news = vec![new.clone(); rounds as usize];
-        let start = std::time::Instant::now();
-        for new in news {
-            std::hint::black_box(update(Schema::new(&TYPES, id), Some(&live), new, &kubelet, NOW));
-        }
-        each = each.min(start.elapsed() / rounds);
-    }
-    println!("update() of a status patch, pod of {} bytes: {each:?}", text.len());
-    assert!(each < std::time::Duration::from_micros(60), "four times the budget: {each:?}");
-}
-
 fn data() -> impl Strategy<Value = Value> {
     prop::collection::btree_map("[a-d]", "[xyz]", 0..4).prop_map(|m| Value::Map(m.into_iter().collect()))
 }

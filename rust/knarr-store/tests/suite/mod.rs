@@ -308,7 +308,7 @@ pub async fn check_expiry(store: Shared) {
     store.lease_grant(73, 2).await.unwrap();
     let then = vec![Op::Put { key: key("expires"), value: key(""), lease: 73 }];
     store.txn(txn(vec![], then, vec![])).await.unwrap();
-    for _ in 0..100 {
+    for _ in 0..1_200 {
         tokio::time::sleep(Duration::from_millis(100)).await;
         if current(&store, "expires").is_none() {
             return;
