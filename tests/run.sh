@@ -53,7 +53,7 @@ use_etcd() {
 
 # The limits only end what hangs. pytest then prints a traceback, and cargo has named the test.
 cargo_test() { timeout --foreground 3600 cargo test --release --locked -q "$@"; }
-pytest() { python -m pytest --timeout=900 --hypothesis-seed="$seed" "$@"; }
+pytest() { python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" "$@"; }
 
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 

@@ -31,6 +31,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.cluster import kubeconfig, pki
 from knarr.cluster.config import Config
+from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
@@ -188,7 +189,8 @@ class Cluster:
         run = RunConfig(
             kubeconfig=self.kubeconfig,
             root_ca=config.paths.pki / "ca.crt",
-            controllers=self._controllers,
+            # Imported in this thread: pytest's import hook fails on Python 3.11 if two threads use it at once.
+            controllers=tuple(load(self._controllers)),
             own_accounts=False,
             settings={
                 "node_grace_seconds": _NEVER,  # hollow nodes stay alive, however far the clock jumps
