@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import socket
+import string
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 BODY_BYTES_MAX = 10 << 10
 REDIRECTS_MAX = 10
-
+_lookups = ThreadPoolExecutor(8, "probe-dns")
+"""A lookup keeps its thread after its probe has timed out, so slow names would fill asyncio's own pool."""
 
 PLAIN = "http: server gave HTTP response to HTTPS client"
 
@@ -34,6 +42,27 @@ def resolve_port(port: int | str, container: Mapping[str, Any]) -> int:
     raise ValueError(f"couldn't find port: {port} in container")
 
 
+async def resolve_host(host: str) -> list[str]:
+    """The addresses of a probe's host. Raises OSError, ValueError."""
+    try:
+        return [str(ip_address(host))]
+    except ValueError:
+        found = await asyncio.get_running_loop().run_in_executor(
+            _lookups, socket.getaddrinfo, host, None, socket.AF_UNSPEC, socket.SOCK_STREAM
+        )
+        return [str(address[0]) for *_, address in found]
+
+
+def request_headers(action: Mapping[str, Any], agent: str) -> list[tuple[str, str]]:
+    """The action's headers, all values of a repeated one too. An empty Accept or User-Agent removes the default."""
+    given = [(header["name"], header.get("value") or "") for header in action.get("httpHeaders") or ()]
+    named = {name.lower() for name, _ in given}
+    defaults = [
+        (name, value) for name, value in (("User-Agent", agent), ("Accept", "*/*")) if name.lower() not in named
+    ]
+    return defaults + [(name, value) for name, value in given if value or name.lower() not in ("accept", "user-agent")]
+
+
 async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: float, agent: str) -> Outcome:
     """Status codes 200 to 399 are a success. Redirects are followed on the same host; a redirect to another host
     results in a warning."""
@@ -42,21 +71,28 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
 
     scheme = (action.get("scheme") or "HTTP").lower()
     shown = f"[{host}]" if ":" in host else host
-    path = action.get("path") or "/"
+    # Spaces and line breaks would end the request line.
+    path = quote(action.get("path") or "/", safe=string.punctuation)
     text = f"{scheme}://{shown}:{port}{path if path.startswith('/') else '/' + path}"
-    url = URL(text, encoded=True)
-    headers: dict[str, str] = {"User-Agent": agent, "Accept": "*/*"}
-    for header in action.get("httpHeaders") or ():
-        if header["name"].lower() in ("accept", "user-agent") and header["value"] == "":
-            headers = {k: v for k, v in headers.items() if k.lower() != header["name"].lower()}
-            continue
-        headers = {k: v for k, v in headers.items() if k.lower() != header["name"].lower()}
-        headers[header["name"]] = header["value"]
+    if not re.fullmatch(r"[\w.:-]+", host):
+        return Outcome(False, f"invalid host {host!r}")
+    headers = request_headers(action, agent)
+
+    class Resolver(aiohttp.abc.AbstractResolver):
+        async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[Any]:
+            found = {"hostname": host, "port": port, "family": family, "proto": 0, "flags": socket.AI_NUMERICHOST}
+            return [found | {"host": address} for address in await resolve_host(host)]
+
+        async def close(self) -> None:
+            """It holds nothing."""
+
     try:
+        url = URL(text, encoded=True)
         async with (
             asyncio.timeout(seconds),
             aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(force_close=True, ssl=False),
+                connector=aiohttp.TCPConnector(force_close=True, ssl=False, resolver=Resolver()),
+                auto_decompress=False,
                 skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding"),
             ) as session,
         ):
@@ -92,9 +128,11 @@ async def tcp_connect(host: str, port: int, seconds: float) -> Outcome:
     shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
         async with asyncio.timeout(seconds):
-            _, writer = await asyncio.open_connection(host, port)
-        writer.close()
-        return Outcome(True)
+            *others, last = await resolve_host(host)
+            for address in others:
+                with suppress(OSError):
+                    return await _connect(address, port)
+            return await _connect(last, port)
     except TimeoutError:
         return Outcome(False, f"dial tcp {shown}: i/o timeout")
     except ConnectionRefusedError:
@@ -103,14 +141,20 @@ async def tcp_connect(host: str, port: int, seconds: float) -> Outcome:
         return Outcome(False, f"dial tcp {shown}: {error.strerror or error}")
 
 
+async def _connect(address: str, port: int) -> Outcome:
+    _, writer = await asyncio.open_connection(address, port)
+    writer.close()
+    return Outcome(True)
+
+
 async def grpc_health(host: str, port: int, service: str, seconds: float) -> Outcome:
     """grpc.health.v1.Health/Check: HealthCheckRequest{service = 1}, HealthCheckResponse{status = 1}, SERVING is 1."""
     import grpc
     import grpc.aio
+    from google.protobuf.wrappers_pb2 import StringValue
 
     shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    name = service.encode()
-    request = b"\x0a" + bytes([len(name)]) + name if name else b""
+    request = StringValue(value=service).SerializeToString()  # the same wire format
     async with grpc.aio.insecure_channel(shown, options=[("grpc.enable_http_proxy", 0)]) as channel:
         check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
         try:

@@ -49,7 +49,7 @@ from .serve import NodeApi
 from .server import Handlers
 from .shared import Shared
 from .status import Host
-from .volumes import teardown
+from .volumes import in_disk_thread, teardown
 from .worker import PodWorker
 
 if TYPE_CHECKING:
@@ -178,9 +178,9 @@ class Agent:
         self.handlers.cgroups = self._shared.cgroups
         self.handlers.read_node = lambda: self._client.get(NODES, config.node_name)
         self._api = NodeApi(config, self.handlers, Access(self._client, config.node_name))
-        self._pods = Informer(
-            self._watch_client, PODS, ObjectSink(self._pod_changed), field_selector=f"spec.nodeName={config.node_name}"
-        )
+        # What the first list lacks is removed from the node, so it must not come from a master that is behind.
+        own, sink = f"spec.nodeName={config.node_name}", ObjectSink(self._pod_changed)
+        self._pods = Informer(self._watch_client, PODS, sink, field_selector=own, consistent=True)
         self._service_informer = Informer(self._watch_client, SERVICES, self._services)
         return self
 
@@ -490,7 +490,8 @@ class Agent:
             self._orphan(uid, sandboxes)
         self._found = {uid: found for uid, found in self._found.items() if uid in self._unadmitted}
         for folder in self.config.pods_dir.iterdir():
-            if all(folder.name not in known for known in (self.workers, self._ending, self._unadmitted)):
+            known = any(folder.name in each for each in (self.workers, self._ending, self._unadmitted))
+            if not known and not self.node.shutting_down:  # during a shutdown, pods get no worker
                 await self._remove_folder(folder.name)
 
     def _orphan(self, uid: str, sandboxes: list[Sandbox]) -> None:
@@ -512,7 +513,7 @@ class Agent:
 
     async def _remove_folder(self, uid: str) -> None:
         try:
-            await asyncio.to_thread(teardown, self.config.pods_dir / uid, self._shared.mounts)
+            await in_disk_thread(partial(teardown, self.config.pods_dir / uid, self._shared.mounts))
             if self._cgroups is not None:
                 for qos in ("Guaranteed", "Burstable", "BestEffort"):
                     path = parent_path(instance_id(self.config), qos, uid, self._cgroup_driver)

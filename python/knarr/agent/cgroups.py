@@ -230,7 +230,7 @@ class Cgroups:
         folder = self._directory("memory", self._container(path))
         try:
             pid = (folder / "cgroup.procs").read_text().split()[0]
-            return interfaces(Path(f"/proc/{pid}/net/dev").read_text())
+            return interfaces(Path(f"/proc/{pid}/net/dev").read_text(errors="replace"))
         except (OSError, IndexError):  # it has ended
             return []
 
@@ -240,9 +240,9 @@ class Cgroups:
 
 
 def interfaces(text: str) -> list[Interface]:
-    """The counters of /proc/net/dev, without loopback."""
+    """The counters of /proc/net/dev, without loopback. A pod may name its links, also with control characters."""
     found = []
-    for line in text.splitlines()[2:]:
+    for line in text.rstrip("\n").split("\n")[2:]:
         name, _, rest = line.partition(":")
         counts = [int(word) for word in rest.split()]
         if name.strip() != "lo":

@@ -23,6 +23,7 @@ from .podspec import (
     NodeFacts,
     container_spec,
     hosts_file,
+    hosts_path,
     log_dir,
     pod_dir,
     sandbox_spec,
@@ -97,7 +98,7 @@ class ContainerStarter:
             spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, namespaces=replace(spec.namespaces, target=target))
             if facts.real:
-                support = await isolation.probe(self._runtime, container)
+                support = await isolation.probe(self._runtime, container, spec)
                 spec = isolation.enforce(pod, container, spec, support)
                 if spec.security.selinux is not None and not support.runtime_selinux:
                     tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
@@ -150,7 +151,7 @@ class ContainerStarter:
 
 
 def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:
-    path = pod_dir(facts, pod) / "etc-hosts"
+    path = hosts_path(facts, pod)
     host_file = _read(Path(HOSTS)) if pod["spec"].get("hostNetwork") else ""
     # Written in place, because the pod's running containers have mounted this file.
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o644), "wb") as file:

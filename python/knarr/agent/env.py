@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
+from functools import lru_cache
+from itertools import chain
 from typing import Any
 
 from knarr.kits.quantity import amount, quantity
@@ -17,6 +19,10 @@ from knarr.kits.quantity import amount, quantity
 from .runtime import RuntimeCallError
 
 _SUBSCRIPT = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
+_REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
+_ESCAPE = re.compile(r"\$\$")
+PROCESS_BYTES_MAX = 8 << 20
+"""More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
 
 
 class ConfigError(RuntimeCallError):
@@ -39,31 +45,51 @@ class Sources:
     host_ips: tuple[str, ...] = ()
 
 
+def references(text: str) -> Iterator[re.Match[str]]:
+    """Each $$ and $(NAME); group 1 is the name."""
+    # Searching for the end of each unclosed $( would take quadratic time.
+    closed = text.rfind(")") + 1
+    return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))
+
+
 def expand(text: str, *environments: Mapping[str, str]) -> str:
     """Replace $(NAME) by its value in the first environment that has it. $$ becomes $, and unknown names stay
-    unchanged."""
-    out: list[str] = []
-    i = 0
-    while i < len(text):
-        if text[i] != "$" or i + 1 == len(text):
-            out.append(text[i])
-            i += 1
-        elif text[i + 1] == "$":
-            out.append("$")
-            i += 2
-        elif text[i + 1] == "(" and (end := text.find(")", i)) > 0:
-            name = text[i + 2 : end]
-            out.append(next((e[name] for e in environments if name in e), text[i : end + 1]))
-            i = end + 1
-        else:
-            out.append(text[i : i + 2])
-            i += 2
-    return "".join(out)
+    unchanged. Raises ConfigError if the result is too large."""
+    parts: list[str] = []
+    end = 0
+    for found in references(text):
+        name = found[1] if found.lastindex else None
+        value = "$" if name is None else next((e[name] for e in environments if name in e), found[0])
+        parts += (text[end : found.start()], value)
+        end = found.end()
+    parts.append(text[end:])
+    _check_size(sum(map(len, parts)))
+    return "".join(parts)
+
+
+def expand_all(words: Iterable[str], variables: Mapping[str, str]) -> tuple[str, ...]:
+    """The words of a command. Raises ConfigError if they are too large."""
+    expanded, size = [], 0
+    for word in words:
+        expanded.append(expand(word, variables))
+        size += len(expanded[-1])
+        _check_size(size)
+    return tuple(expanded)
+
+
+def _check_size(size: int) -> None:
+    if size > PROCESS_BYTES_MAX:
+        raise ConfigError(f"the environment or command is larger than {PROCESS_BYTES_MAX >> 20} MiB")
 
 
 def format_map(values: Mapping[str, str] | None) -> str:
     """Labels or annotations in the format of a downward API file."""
-    return "\n".join(f"{key}={go_quote(value)}" for key, value in sorted((values or {}).items()))
+    return _format_items(tuple((values or {}).items()))
+
+
+@lru_cache(maxsize=4)  # cached, because a pod may have thousands of files with its annotations
+def _format_items(items: tuple[tuple[str, str], ...]) -> str:
+    return "\n".join(f"{key}={go_quote(value)}" for key, value in sorted(items))
 
 
 def go_quote(text: str) -> str:
@@ -180,8 +206,12 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     namespace = pod["metadata"]["namespace"]
     services = service_variables(_links(pod, sources.services))
     own: dict[str, str] = {}
+    size = 0
     for source in container.get("envFrom") or ():
-        own |= _from_object(namespace, source, sources)
+        found = _from_object(namespace, source, sources)
+        size += sum(len(name) + len(value) for name, value in found.items())
+        _check_size(size)
+        own |= found
     result = dict(own)
     for variable in container.get("env") or ():
         name, origin = variable["name"], variable.get("valueFrom")
@@ -191,6 +221,8 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
                 continue
         else:
             value = expand(variable.get("value") or "", own, services)
+        size += len(value)
+        _check_size(size)
         own[name] = value
         result.pop(name, None)
         result[name] = value
@@ -205,16 +237,20 @@ def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) ->
             if ref.get("optional"):
                 return {}
             raise ConfigError(f'configmap "{ref.get("name", "")}" not found')
-        return {prefix + k: v for k, v in sorted((found.get("data") or {}).items())}
+        return _prefixed(prefix, found.get("data") or {})
     ref = source.get("secretRef") or {}
     found = sources.secrets.get(ref.get("name", ""))
     if found is None:
         if ref.get("optional"):
             return {}
         raise ConfigError(f'secret "{ref.get("name", "")}" not found')
-    return {
-        prefix + k: decode(v).decode(errors="surrogateescape") for k, v in sorted((found.get("data") or {}).items())
-    }
+    data = found.get("data") or {}
+    return _prefixed(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
+
+
+def _prefixed(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
+    _check_size(len(prefix) * len(data))
+    return {prefix + key: value for key, value in sorted(data.items())}
 
 
 def _referred(

@@ -8,7 +8,7 @@ from typing import Any
 
 from knarr.kits.tasks import describe_error
 
-from .actions import PLAIN, http_get, resolve_port
+from .actions import BODY_BYTES_MAX, PLAIN, http_get, resolve_port
 from .runtime import Runtime, RuntimeCallError
 
 
@@ -40,7 +40,7 @@ async def _run(
                 f"Exec lifecycle hook ({command}) for Container {container['name']!r} failed: {error}"
             ) from None
         if done.code:
-            output = (done.stdout + done.stderr).decode(errors="replace")
+            output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
             raise HookError(f"command {command} exited with {done.code}: {output}")
     elif action := handler.get("httpGet"):
         # Hooks have no timeout of their own: the pod's grace period ends them.

@@ -12,6 +12,7 @@ import math
 import os
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from knarr.kits.tasks import report_healthy
@@ -22,7 +23,7 @@ from .cgroups import Cgroups, root_path
 from .events import NodeRecorder
 from .image_collection import Record
 from .machine import Machine, measure
-from .podspec import NodeFacts, cgroup, log_dir, pod_dir
+from .podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
 from .pressure import Seen, Usage
 from .runtime import ContainerStats, Runtime, RuntimeCallError
 from .worker import PodWorker
@@ -148,6 +149,10 @@ class Housekeeper:
             if "emptyDir" in v and (v["emptyDir"] or {}).get("medium") != "Memory"
         ]
         volumes = sum(disk_usage(folder / name) for name in on_disk)
+        # Containers can also write to their hosts file and their termination messages.
+        volumes += disk_usage(pod_dir(facts, pod) / "containers")
+        with suppress(FileNotFoundError):
+            volumes += hosts_path(facts, pod).lstat().st_blocks * 512
         processes = self._cgroups.processes(cgroup(pod, facts)) if self._cgroups is not None else 0
         return Usage(pod, memory, disk, volumes, processes)
 

@@ -1,4 +1,5 @@
-"""Isolation that not every node can give: user namespaces, AppArmor, SELinux and recursive read-only mounts.
+"""Isolation that not every node can give: user namespaces, AppArmor, SELinux, recursive read-only mounts and strict
+supplemental groups.
 
 Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
 pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
@@ -31,15 +32,22 @@ class Support:
     host_selinux: bool = False
     runtime_selinux: bool = False
     recursive_readonly: bool = False
+    strict_groups: bool = False
 
 
-async def probe(runtime: Runtime, container: Mapping[str, Any]) -> Support:
+async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> Support:
     """The runtime is asked only if its response matters for this container. Raises RuntimeCallError."""
     host = _host_support()
-    if not host.host_selinux and not any(m.get("recursiveReadOnly") for m in container.get("volumeMounts") or ()):
+    recursive = any(mount.get("recursiveReadOnly") for mount in container.get("volumeMounts") or ())
+    if not (host.host_selinux or recursive or spec.security.supplemental_groups_strict):
         return host
     info = await runtime.info()
-    return replace(host, runtime_selinux=host.host_selinux and info.selinux, recursive_readonly=info.recursive_readonly)
+    return replace(
+        host,
+        runtime_selinux=host.host_selinux and info.selinux,
+        recursive_readonly=info.recursive_readonly,
+        strict_groups=info.strict_groups,
+    )
 
 
 def _host_support() -> Support:
@@ -58,6 +66,8 @@ def enforce(
         raise ConfigError("hostUsers: false is not supported: this node cannot run pods in a user namespace")
     if spec.security.apparmor not in ("", "Unconfined") and not support.apparmor:
         raise ConfigError("Cannot enforce AppArmor: AppArmor is not enabled on the host")
+    if spec.security.supplemental_groups_strict and not support.strict_groups:
+        raise ConfigError("supplementalGroupsPolicy: Strict is not supported by the container runtime")
     if spec.security.selinux is not None:
         _check_selinux(spec.security.selinux, support)
     mounts = [replace(m, selinux_relabel=m.selinux_relabel and support.runtime_selinux) for m in spec.mounts]

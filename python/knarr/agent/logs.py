@@ -15,11 +15,14 @@ import logging
 import os
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
+
+from .volumes import in_disk_thread
 
 log = logging.getLogger(__name__)
 
@@ -91,8 +94,8 @@ def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
     if len(parts) < 3 or parts[1] not in (b"stdout", b"stderr"):
         return None
     content = parts[3] if len(parts) == 4 else b""
-    partial = parts[2].split(b":", 1)[0] == b"P"
-    return parts[0], content if partial else content + b"\n"
+    unfinished = parts[2].split(b":", 1)[0] == b"P"
+    return parts[0], content if unfinished else content + b"\n"
 
 
 def _docker_line(line: bytes) -> tuple[bytes, bytes] | None:
@@ -143,8 +146,15 @@ class _Cut:
         self._left = options.limit_bytes
         self.full = False
         self._line_start = True
+        self.rest = b""
 
-    def take(self, lines: Iterator[bytes]) -> bytes:
+    def read(self, file: BinaryIO, size: int) -> bytes | None:
+        """The response for the next bytes of the file; None at its end. Blocks."""
+        block = file.read(size)
+        if not block:
+            return None
+        # Only \n ends a record. What a container writes after \r must not be read as a record of its own.
+        *lines, self.rest = (self.rest + block).split(b"\n")
         out = bytearray()
         for line in lines:
             parsed = parse_line(line)
@@ -172,18 +182,17 @@ async def read(path: Path, options: LogOptions, running: Callable[[], Awaitable[
     try:
         # without follow, the response is the log at the time of the request; later lines are not included
         whole = os.fstat(file.fileno()).st_size
-        file.seek(0 if options.tail is None else tail_offset(file, options.tail, whole))
-        rest = b""
+        if options.tail is not None:
+            file.seek(await in_disk_thread(partial(tail_offset, file, options.tail, whole)))
         idle = 0
         while True:
             # Check this before reading, so that everything written before the container ended is still read.
             alive = await running() if options.follow and idle % 10 == 0 else options.follow
-            block = file.read(BLOCK_BYTES if options.follow else min(BLOCK_BYTES, whole - file.tell()))
-            if block:
+            left = (os.fstat(file.fileno()).st_size if options.follow else whole) - file.tell()
+            chunk = await in_disk_thread(partial(cut.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
+            if chunk is not None:
                 idle = 0
-                lines = (rest + block).splitlines(keepends=True)
-                rest = b"" if lines[-1].endswith(b"\n") else lines.pop()
-                if chunk := cut.take(iter(lines)):
+                if chunk:
                     yield chunk
                 if cut.full:
                     return
@@ -194,7 +203,7 @@ async def read(path: Path, options: LogOptions, running: Callable[[], Awaitable[
             replaced = _replaced(path, file)
             if replaced is not None:
                 file.close()
-                file, rest = replaced, b""
+                file, cut.rest = replaced, b""
                 continue
             await asyncio.sleep(FOLLOW_SECONDS)
     finally:

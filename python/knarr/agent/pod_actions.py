@@ -8,6 +8,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from knarr.kits.tasks import Backoff, Latch, TaskSet
@@ -26,7 +27,7 @@ from .resizer import Resizer
 from .resources import pod_limits
 from .runtime import Container, ContainerState, RuntimeCallError, Sandbox
 from .shared import Shared
-from .volumes import Context, PodVolumes, Token
+from .volumes import Context, PodVolumes, Token, in_disk_thread
 
 log = logging.getLogger(__name__)
 
@@ -44,12 +45,13 @@ class History:
 @dataclass
 class Run:
     """The running operations for one start of a container. grace: the grace period of the current kill, in seconds.
-    post_start: its hook is still running.
+    post_start: its hook is still running. message: its termination message, once that has been read.
     """
 
     probes: ContainerProbes | None = None
     grace: int | None = None
     post_start: bool = False
+    message: str | None = None
 
 
 class PodActions:
@@ -100,7 +102,8 @@ class PodActions:
             return await volume_of(shared.client, self.pod, claim)
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
-        return Context(self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, files=mounts)
+        warn = partial(self._tell, "Warning")
+        return Context(self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn)
 
     def _sources(self) -> Any:
         shared = self._shared
@@ -131,12 +134,19 @@ class PodActions:
         known = self.containers.get(container.id)
         if known is not None:
             container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
-        if container.state is ContainerState.EXITED and not container.message:
-            if known is not None and known.message:
-                container = replace(container, message=known.message)
-            else:
-                container = replace(container, message=read_termination(self._shared.facts(), self.pod, container))
         self.containers[container.id] = container
+
+    def _unread_messages(self) -> list[Container]:
+        """The containers that have ended, and whose termination messages have not been read."""
+        if not self._shared.mounts:  # hollow containers write none
+            return []
+        ended = (c for c in self.containers.values() if c.state is ContainerState.EXITED)
+        return [c for c in ended if self._runs[c.id].message is None]
+
+    async def _read_messages(self) -> None:
+        for container in self._unread_messages():
+            read = partial(read_termination, self._shared.facts(), self.pod, container)
+            self._runs[container.id].message = container.message or await in_disk_thread(read)
 
     def _spawn(self, key: tuple[str, str], work: Any) -> None:
         task = self._tasks.spawn(work, "/".join(key))
@@ -282,6 +292,8 @@ class PodActions:
             await asyncio.sleep(2.0)
             return
         self.containers.pop(container_id, None)
+        if container_id in self._runs and self._runs[container_id].probes is None:
+            del self._runs[container_id]
 
     async def _start_container(self, name: str, restarts: int, backoff: CrashBackoff | None) -> None:
         shared, facts = self._shared, self._shared.facts()
@@ -441,7 +453,7 @@ class PodActions:
         for sandbox_id in list(self.sandboxes):
             await self._remove_sandbox(sandbox_id)
         if self._shared.facts().real:
-            await asyncio.to_thread(self._starter.remove_logs, self.pod, self._shared.facts())
+            await in_disk_thread(partial(self._starter.remove_logs, self.pod, self._shared.facts()))
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
         self._shared.images.forget(self.uid)

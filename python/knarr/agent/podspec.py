@@ -19,7 +19,7 @@ from typing import Any, Literal
 
 from . import env as environment
 from .cgroups import parent_path
-from .env import ConfigError, Sources, expand
+from .env import ConfigError, Sources, expand, expand_all, references
 from .resources import container_limits, is_sidecar, pod_limits, qos_class
 from .runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from .security import container_security, namespaces, sandbox_security
@@ -93,6 +93,10 @@ def pod_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
 def log_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
     metadata = pod["metadata"]
     return node.logs_dir / f"{metadata['namespace']}_{metadata['name']}_{metadata['uid']}"
+
+
+def hosts_path(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    return pod_dir(node, pod) / "etc-hosts"
 
 
 def termination_file(node: NodeFacts, pod: Mapping[str, Any], container: str, attempt: int) -> Path:
@@ -267,8 +271,8 @@ def container_spec(
         image=image_id,
         role=role(pod, container),
         image_name=container.get("image", ""),
-        command=tuple(expand(a, variables) for a in container.get("command") or ()),
-        args=tuple(expand(a, variables) for a in container.get("args") or ()),
+        command=expand_all(container.get("command") or (), variables),
+        args=expand_all(container.get("args") or (), variables),
         working_dir=container.get("workingDir") or "",
         env=tuple(variables.items()),
         mounts=mounts,
@@ -303,7 +307,7 @@ def subpath(pod: Mapping[str, Any], container: Mapping[str, Any], mount: Mapping
         variables = environment.environment(pod, container, sources)
         path = expand(expression, variables)
         # An empty variable must not select the whole volume.
-        names = {found[1] for found in re.finditer(r"\$\$|\$\(([^)]*)\)", expression) if found[1] is not None}
+        names = {found[1] for found in references(expression) if found.lastindex}
         if missing := sorted(name for name in names if not variables.get(name)):
             raise ConfigError(f"missing value for {', '.join(missing)}")
     if path.startswith("/"):

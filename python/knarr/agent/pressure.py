@@ -29,7 +29,6 @@ MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure",
 _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
 CRITICAL_PRIORITY = 2_000_000_000
-_SOURCE, _MIRROR = "kubernetes.io/config.source", "kubernetes.io/config.mirror"
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
 TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
@@ -64,10 +63,8 @@ def resource(signal: str) -> str:
 
 
 def is_critical(pod: Mapping[str, Any]) -> bool:
-    """Whether the node must never evict the pod."""
-    annotations = pod["metadata"].get("annotations") or {}
-    static = _MIRROR in annotations or annotations.get(_SOURCE, "api") != "api"
-    return static or (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
+    """Whether the node must never evict the pod. There are no static pods here, whatever an annotation claims."""
+    return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
 def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:

@@ -19,8 +19,8 @@ from typing import Any
 
 from knarr.kits.tasks import TaskSet
 
-from .actions import Outcome, grpc_health, http_get, resolve_port, tcp_connect
-from .env import ConfigError, expand
+from .actions import BODY_BYTES_MAX, Outcome, grpc_health, http_get, resolve_port, tcp_connect
+from .env import ConfigError, expand_all
 from .observed import ProbeState
 from .runtime import Runtime, RuntimeCallError
 
@@ -165,14 +165,14 @@ async def run_probe(runtime: Runtime, spec: Mapping[str, Any], target: Target) -
     container = target.container
     if action := spec.get("exec"):
         static = {v["name"]: v.get("value") or "" for v in container.get("env") or () if not v.get("valueFrom")}
-        command = [expand(word, static) for word in action.get("command") or ()]
+        command = expand_all(action.get("command") or (), static)
         try:
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
             if error.timed_out:
                 return Outcome(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
             raise
-        output = (done.stdout + done.stderr).decode(errors="replace")[: 10 << 10]
+        output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
         return Outcome(done.code == 0, output)
     if action := spec.get("httpGet"):
         port = resolve_port(action["port"], container)

@@ -23,6 +23,7 @@ MASKED_PATHS = (
     "/sys/devices/virtual/powercap",
 )
 READONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
+UID_MAX = 2**31 - 1
 APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/"
 
 
@@ -146,3 +147,5 @@ def check_non_root(
         )
     if not image.uid:
         raise ConfigError(f"container has runAsNonRoot and image will run as root {where}")
+    if not 0 < image.uid <= UID_MAX:  # some runtimes truncate it to 32 bits, which can make it 0
+        raise ConfigError(f"container has runAsNonRoot and image has an invalid user id ({image.uid}) {where}")

@@ -7,7 +7,7 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
+from knarr.kits.tasks import Backoff, TaskHealth, TaskSet, report_failure, report_healthy
 
 from .access import Access, Asker
 from .config import AgentConfig
@@ -23,6 +23,8 @@ log = logging.getLogger(__name__)
 CERTIFICATE_CHECK_SECONDS = 10.0
 CLIENT_CHECK_SECONDS = 1.0
 """How often a silent followed log looks whether its client is still there."""
+WRITE_RETRY_SECONDS = (0.001, 0.25)
+"""The first and the longest wait for a client that reads slowly."""
 
 
 class Bridge:
@@ -77,8 +79,7 @@ class Bridge:
                 following = None
                 if not piece:
                     return
-                # Waits for a slow reader on a thread of its own: write blocks until there is room.
-                if not (call.try_write(piece) or await asyncio.to_thread(call.write, piece)):
+                if not await _write(call, piece):
                     return
         except OSError as error:
             log.info("a log ended early: error=%s", error)
@@ -88,6 +89,14 @@ class Bridge:
 
     async def close(self) -> None:
         await self._tasks.close()
+
+
+async def _write(call: Any, piece: bytes) -> bool:
+    """Returns whether the client is still there. It waits without a thread, which a client could keep forever."""
+    backoff = Backoff(*WRITE_RETRY_SECONDS)
+    while (written := call.try_write(piece)) is None:  # noqa: ASYNC110 - the core has no event for this
+        await asyncio.sleep(backoff.next())
+    return bool(written)
 
 
 async def _next(pieces: Any) -> bytes:

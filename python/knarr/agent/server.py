@@ -35,6 +35,7 @@ from .logs import LogOptions, read
 from .node import Machine
 from .podspec import NodeFacts, cgroup, every_container
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
+from .volumes import in_disk_thread
 
 Query = Mapping[str, Sequence[str]]
 RELEASED = "released.knarr.dev/"
@@ -157,7 +158,7 @@ class Handlers:
                 metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
                 if RELEASED + name not in (metadata.get("annotations") or {}):
                     return _text(403, f"volume {name} has not been released")
-                await asyncio.to_thread(tree.remove, folder)
+                await in_disk_thread(lambda: tree.remove(folder))
         except (ApiError, OSError) as error:
             return _text(500, f"cannot remove volume {name}: {error}")
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})

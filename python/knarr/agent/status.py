@@ -13,13 +13,15 @@ from typing import Any
 
 from .isolation import RECURSIVE_MOUNTS
 from .observed import Observed, deleting, timestamp
-from .podspec import RESTART_COUNT
+from .podspec import RESTART_COUNT, every_container
 from .resources import is_sidecar, qos_class
 from .runtime import Container, ContainerState
 
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
 EPOCH = "1970-01-01T00:00:00Z"
+MESSAGES_BYTES_MAX = 12 << 10
+"""The termination messages of a pod; each container has an equal share."""
 
 
 @dataclass(frozen=True)
@@ -49,7 +51,7 @@ def restart_count(container: Container) -> int:
     return int(text) if text.isdecimal() else container.attempt
 
 
-def _state(container: Container, prefix: str) -> dict[str, Any]:
+def _state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[str, Any]:
     if container.state is ContainerState.RUNNING:
         return {"running": {"startedAt": timestamp(container.started_at)}}
     if container.state is ContainerState.EXITED:
@@ -62,7 +64,8 @@ def _state(container: Container, prefix: str) -> dict[str, Any]:
             "containerID": f"{prefix}://{container.id}",
         }
         if container.message:
-            ended["message"] = container.message
+            share = MESSAGES_BYTES_MAX // len(every_container(pod))
+            ended["message"] = container.message.encode()[:share].decode(errors="ignore")
         return {"terminated": ended}
     return {"waiting": {}}
 
@@ -106,13 +109,13 @@ def container_status(
         status["imageID"] = newest.image_ref
         status["containerID"] = f"{host.runtime}://{newest.id}"
         status["restartCount"] = restart_count(newest)
-        status["state"] = _state(newest, host.runtime)
+        status["state"] = _state(pod, newest, host.runtime)
         before = ((old or {}).get("state") or {}).get("terminated") or {}
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
             status["state"] = {"terminated": dict(before)}
         if len(found) > 1:
-            status["lastState"] = _state(found[1], host.runtime)
+            status["lastState"] = _state(pod, found[1], host.runtime)
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
             status["lastState"] = old.get("lastState") or {}
         if newest.user is not None:

@@ -27,6 +27,7 @@ from .resize import conditions
 from .runtime import Container, ContainerState, Sandbox
 from .shared import Shared
 from .status import OWNED, pod_status
+from .volumes import in_disk_thread
 
 log = logging.getLogger(__name__)
 
@@ -159,6 +160,10 @@ class PodWorker(PodActions):
 
     def _sync(self, now: float) -> float:
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
+        if self._unread_messages():
+            # A container's end is reported once, and the cleanup removes its files.
+            self._once("messages", "", self._read_messages)
+            return math.inf
         wake = min(self._resize_step(now), self._volumes_step(now))
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
@@ -189,6 +194,8 @@ class PodWorker(PodActions):
         by_name: dict[str, list[Container]] = {}
         for container in self.containers.values():
             shown = interrupted.as_failed(container) if container.id in self._interrupted else container
+            if container.id in self._runs and (message := self._runs[container.id].message):
+                shown = replace(shown, message=message)
             by_name.setdefault(container.name, []).append(shown)
         for found in by_name.values():
             found.sort(key=lambda c: (c.attempt, c.created_at), reverse=True)
@@ -294,7 +301,7 @@ class PodWorker(PodActions):
         return self._usage_due
 
     async def _check_usage(self) -> None:
-        over = await asyncio.to_thread(self._volumes.over_limit)
+        over = await in_disk_thread(self._volumes.over_limit)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
             self.evict(text)

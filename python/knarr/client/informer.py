@@ -68,7 +68,8 @@ class Sink(Protocol):
 
 class Informer:
     """Keeps one sink in sync with the server. params: labelSelector, fieldSelector. accept, list_accept: request
-    another form (for metadata only, objects and lists have different media types)."""
+    another form (for metadata only, objects and lists have different media types). consistent: the first list must
+    have the newest state too."""
 
     def __init__(
         self,
@@ -83,7 +84,9 @@ class Informer:
         list_accept: str = "",
         page: int = _PAGE,
         seed: int | None = None,
+        consistent: bool = False,
     ) -> None:
+        self._consistent = consistent
         self.resource = resource
         self.synced = asyncio.Event()
         self.failures = 0
@@ -123,7 +126,7 @@ class Informer:
         requested."""
         self._sink.begin()
         params = self._params(limit=str(self._page))
-        if not self.synced.is_set():
+        if not self.synced.is_set() and not self._consistent:
             params["resourceVersion"] = "0"
             params["resourceVersionMatch"] = "NotOlderThan"
         while True:

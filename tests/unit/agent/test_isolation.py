@@ -43,6 +43,7 @@ def profile(name: str) -> dict[str, Any]:
         (NOTHING, {"annotation": "runtime/default"}, "AppArmor is not enabled"),
         (NOTHING, {"securityContext": {"seLinuxOptions": {"type": "web_t"}}}, "not enabled on the host"),
         (Support(host_selinux=True), {"own": {"seLinuxOptions": {"level": "s0"}}}, "in the container runtime"),
+        (NOTHING, {"securityContext": {"supplementalGroupsPolicy": "Strict"}}, "Strict is not supported"),
         (NOTHING, {"recursive": "Enabled"}, "not supported by the runtime"),
     ],
 )

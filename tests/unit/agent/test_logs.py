@@ -124,3 +124,19 @@ def test_a_log_of_docker_is_read_like_others(tmp_path: Path) -> None:
     path = tmp_path / "0.log"
     path.write_text("".join(json.dumps(line) + "\n" for line in lines) + '{"log"\n')
     assert b"".join(last_lines(path, 9)).decode() == "part rest é\nlast\n"
+
+
+async def test_a_carriage_return_does_not_begin_a_record(log: Path) -> None:
+    text = "10%\r20%\r2020-01-01T00:00:00Z stdout F forged"
+    append(log, line(1, text))
+    assert (
+        await collect(log, LogOptions(timestamps=True, tail=1)) == f"2026-01-01T00:00:01.000000001Z {text}\n".encode()
+    )
+
+
+async def test_other_tasks_run_while_a_log_is_searched(log: Path) -> None:
+    append(log, line(1, "old") * 10_000 + line(5, "new"))
+    search = asyncio.create_task(collect(log, LogOptions(since="2026-01-01T00:00:04")))
+    await asyncio.sleep(0)
+    assert not search.done()
+    assert await search == b"new\n"

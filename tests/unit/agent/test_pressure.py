@@ -115,3 +115,10 @@ def test_images_go_from_the_longest_unused_until_there_is_room() -> None:
         return [image.id for image in image_collection.chosen(images, records, {"loaded"}, wanted, 1000.0)]
 
     assert gone(1) == ["older"] and gone(11) == ["older", "old"] and gone(1e9) == ["older", "old"]
+
+
+@pytest.mark.parametrize("annotation", ["kubernetes.io/config.source", "kubernetes.io/config.mirror"])
+def test_an_annotation_does_not_protect_a_pod_from_eviction(annotation: str) -> None:
+    claiming = pod("p")
+    claiming["metadata"]["annotations"] = {annotation: "file"}
+    assert not pressure.is_critical(claiming)

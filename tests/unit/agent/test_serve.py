@@ -7,6 +7,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from typing import Any
 
@@ -44,12 +45,6 @@ class Call:
         self._slow = not self._slow
         if not self._slow:
             return None
-        self.log.append(data)
-        self._left -= 1
-        return True
-
-    def write(self, data: bytes) -> bool:
-        assert threading.current_thread() is not threading.main_thread(), "waiting is not for the loop"
         self.log.append(data)
         self._left -= 1
         return True
@@ -111,3 +106,14 @@ async def test_a_client_that_leaves_ends_its_stream_and_a_slow_one_misses_nothin
     call = Call("/logs", leave_after=4)
     await carried(call)
     assert call.log == [200, b"0", b"1", b"2", b"3"]
+
+
+async def test_clients_that_do_not_read_hold_no_thread() -> None:
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    bridge, stalled = Bridge(FakeHandlers(), Access(FakeClient(), "n")), asyncio.Event()  # type: ignore[arg-type]
+    call = Call("/logs")
+    call.try_write = lambda _: stalled.set()  # type: ignore[method-assign]
+    bridge.call(call)
+    await stalled.wait()
+    assert await asyncio.to_thread(call.ended.is_set) is False
+    await bridge.close()

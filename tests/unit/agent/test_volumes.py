@@ -23,7 +23,7 @@ from knarr.agent.env import ConfigError, Sources
 from knarr.agent.objects import volume_of
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
-from knarr.agent.volumes.base import File
+from knarr.agent.volumes.base import Budget, File
 from polling import DEADLINE_SECONDS
 
 #: What claims are bound to.
@@ -454,3 +454,28 @@ def test_a_read_only_claim_keeps_its_modes(tmp_path: Path, monkeypatch: pytest.M
     volumes, _ = setup(context(tmp_path, SOURCES, claim, securityContext={"fsGroup": os.getgid()}))
     (mount,) = volumes.container_mounts({"name": "c", "volumeMounts": [{"name": "c", "mountPath": "/c"}]}, SOURCES)
     assert mount.readonly and stat.S_IMODE(data.stat().st_mode) == 0o700
+
+
+def test_mount_options_that_protect_nothing_only_get_an_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(tmp_path)}, "mountOptions": ["rw", "noatime,discard"]})
+    made, events = context(tmp_path, SOURCES, {"name": "c", "persistentVolumeClaim": {"claimName": "c"}}), []
+    assert setup(dataclasses.replace(made, warn=lambda *event: events.append(event)))[1] == {}
+    text = 'the mount options discard, noatime of PersistentVolume "pv-c" have no effect'
+    assert events == [("MountOptionsIgnored", text)]
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        {"configMap": {"name": "m"}},
+        {"secret": {"secretName": "s"}},
+        {"downwardAPI": {"items": [{"path": "l", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
+        {"projected": {"sources": [{"secret": {"name": "s"}}]}},
+    ],
+)
+def test_the_api_volumes_of_a_pod_have_a_common_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: dict[str, Any]
+) -> None:
+    monkeypatch.setattr(Budget, "BYTES_MAX", 4 * Budget.BYTES_PER_FILE)
+    _, errors = setup(context(tmp_path, SOURCES, *({"name": f"v{n}", **source} for n in range(5))))
+    assert "v0" not in errors and "files from API objects are larger than" in errors["v4"]

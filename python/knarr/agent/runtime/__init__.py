@@ -68,7 +68,7 @@ class ContainerState(Enum):
 class RuntimeInfo:
     """name and version of the runtime; `network_ready` with the runtime's words when it is not. cgroup_driver: with
     "systemd", a sandbox's cgroup_parent must be the path of a slice. recursive_readonly: its default handler supports
-    such mounts. selinux: it labels containers."""
+    such mounts. selinux: it labels containers. strict_groups: it obeys supplementalGroupsPolicy."""
 
     name: str
     version: str
@@ -78,6 +78,7 @@ class RuntimeInfo:
     cgroup_driver: CgroupDriver = "cgroupfs"
     recursive_readonly: bool = False
     selinux: bool = False
+    strict_groups: bool = False
 
 
 @dataclass(frozen=True)

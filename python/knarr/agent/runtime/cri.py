@@ -90,6 +90,7 @@ class CriRuntime:
             cgroup_driver=await self._cgroup_driver(settings),
             recursive_readonly=any(h.name == "" and h.features.recursive_read_only_mounts for h in handlers),
             selinux=bool(settings.get("enableSelinux", True)),  # only containerd has this switch
+            strict_groups=status.features.supplemental_groups_policy,
         )
 
     async def _cgroup_driver(self, settings: Mapping[str, Any]) -> CgroupDriver:

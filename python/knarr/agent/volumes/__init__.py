@@ -19,14 +19,24 @@ from ..env import ConfigError, Sources
 from ..podspec import subpath as wanted_subpath
 from ..runtime import Mount
 from . import nested, subpath
-from .base import Context, File, Token, TokenSource, Volume, VolumeError
+from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
-from .disk_queue import DiskQueue
+from .disk_queue import DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
 
-__all__ = ["Context", "File", "PodVolumes", "Token", "TokenSource", "VolumeError", "disk_usage", "teardown"]
+__all__ = [
+    "Context",
+    "File",
+    "PodVolumes",
+    "Token",
+    "TokenSource",
+    "VolumeError",
+    "disk_usage",
+    "in_disk_thread",
+    "teardown",
+]
 
 
 def make(volume: Mapping[str, Any], context: Context) -> Volume:
@@ -67,6 +77,7 @@ class PodVolumes:
     async def setup(self) -> dict[str, str]:
         """Create or refresh all volumes concurrently. Returns error messages by volume name; empty if all are ready."""
         spec = self._context.pod["spec"].get("volumes") or ()
+        budget = Budget()
 
         async def one(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
@@ -74,7 +85,7 @@ class PodVolumes:
                 if name not in self._volumes:
                     self._volumes[name] = make(volume, self._context)
                 made = self._volumes[name]
-                await made.fetch()
+                await made.fetch(budget)
                 if self._context.files:
                     await self.disk.run(made.setup)
             except (VolumeError, OSError, ValueError) as error:  # ValueError: a null byte in a path

@@ -24,6 +24,24 @@ class File(NamedTuple):
     uid: int | None = None
 
 
+class Budget:
+    """What the files of a pod's API volumes may still use. Items can repeat a key any number of times, and the agent
+    has all files in memory, outside the pod's limits."""
+
+    BYTES_MAX = 256 << 20
+    BYTES_PER_FILE = 1 << 10
+
+    def __init__(self) -> None:
+        self._left = self.BYTES_MAX
+
+    def file(self, data: bytes, mode: int) -> File:
+        """A file that counts against the budget. Raises VolumeError."""
+        self._left -= len(data) + self.BYTES_PER_FILE
+        if self._left < 0:
+            raise VolumeError(f"the pod's files from API objects are larger than {self.BYTES_MAX >> 20} MiB")
+        return File(data, mode)
+
+
 class Token(NamedTuple):
     """A bound ServiceAccount token; renew_at in wall seconds."""
 
@@ -46,7 +64,8 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 @dataclass(frozen=True)
 class Context:
     """The inputs of a volume. sources(): the current objects. volumes_dir: where this node keeps its own volumes.
-    mounts: whether this process may mount. files: whether files are needed at all."""
+    mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message): records an
+    Event."""
 
     pod: Mapping[str, Any]
     pod_dir: Path
@@ -56,6 +75,7 @@ class Context:
     volumes_dir: Path | None = None
     mounts: bool = True
     files: bool = True
+    warn: Callable[[str, str], None] = lambda _reason, _message: None
 
     @property
     def fs_group(self) -> int | None:
@@ -79,7 +99,7 @@ class Volume(Protocol):
     read_only: bool
     managed: bool
 
-    async def fetch(self) -> None:
+    async def fetch(self, budget: Budget) -> None:
         """Get what `setup` needs from the API. Raises VolumeError."""
         ...
 

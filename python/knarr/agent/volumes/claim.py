@@ -13,7 +13,7 @@ from typing import Any
 
 from knarr.kits import tree
 
-from .base import Context, VolumeError
+from .base import Budget, Context, VolumeError
 from .host_path import HostPath
 from .ownership import is_owned, own
 
@@ -21,7 +21,12 @@ NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
 OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
 SUPPORTED_OPTIONS = {"ro", "rw", "defaults"}
-"""Others, such as noexec, cannot be guaranteed: runc may clear them when it mounts the directory in a container."""
+PROTECTIVE_OPTIONS = {
+    *("noexec", "nosuid", "nodev", "nosymfollow", "user", "users", "owner", "group"),
+    *("sync", "dirsync", "context", "fscontext", "defcontext", "rootcontext"),
+}
+"""A pod must not run without these, and runc may clear them when it mounts the directory in a container. All others
+are hints such as noatime, or options of a file system, which a bind mount ignores in Kubernetes too."""
 
 
 class Claim:
@@ -33,10 +38,12 @@ class Claim:
         self._ready = False
         self.path, self.read_only, self.managed = Path("/"), read_only, False
 
-    async def fetch(self) -> None:
+    async def fetch(self, budget: Budget) -> None:
         if not self._ready:
             self._volume = await self._context.volume_of(self._name)
             self._ready = not self._context.files  # a hollow pod reads no files
+            if self._context.files and self._volume["spec"].keys() & {"hostPath", "local"}:
+                self._apply_mount_options()
 
     def setup(self) -> None:
         if self._ready:
@@ -44,8 +51,6 @@ class Claim:
         spec: Mapping[str, Any] = self._volume["spec"]
         if spec.get("volumeMode") == "Block":
             raise VolumeError(f'claim "{self._name}": block volumes are not supported')
-        if "hostPath" in spec or "local" in spec:
-            self._apply_mount_options()
         if "hostPath" in spec:
             source = HostPath(spec["hostPath"])
             source.setup()
@@ -63,11 +68,14 @@ class Claim:
         annotated = (metadata.get("annotations") or {}).get(OPTIONS_ANNOTATION)
         listed = annotated or ",".join(self._volume["spec"].get("mountOptions") or ())
         options = {option.strip() for option in listed.split(",")} - {""}
-        unsupported = ", ".join(sorted(options - SUPPORTED_OPTIONS))
+        unsupported = ", ".join(sorted(each for each in options if each.partition("=")[0] in PROTECTIVE_OPTIONS))
         if unsupported and not self._context.has_started():
             raise VolumeError(
                 f'unsupported mount options: {unsupported}; remove them from PersistentVolume "{metadata["name"]}"'
             )
+        if ignored := ", ".join(sorted(options - SUPPORTED_OPTIONS)):
+            text = f'the mount options {ignored} of PersistentVolume "{metadata["name"]}" have no effect'
+            self._context.warn("MountOptionsIgnored", text)
         self.read_only = self.read_only or "ro" in options
 
     def _setup_local(self) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import chain
 from typing import Any
 
 from ..env import Sources, decode
-from .base import File, VolumeError, mode_of
+from .base import Budget, File, VolumeError, mode_of
 
 
-def payload(source: Mapping[str, Any], sources: Sources, default_mode: int) -> dict[str, File]:
+def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
     """source: name, items, optional. Raises VolumeError if an object or key is missing and not optional."""
     name = source.get("name", "")
     found = sources.config_maps.get(name)
@@ -18,21 +19,25 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int) -> d
         if optional:
             return {}
         raise VolumeError(f'configmap "{name}" not found')
-    files = {key: text.encode(errors="surrogateescape") for key, text in (found.get("data") or {}).items()}
-    files |= {key: decode(data) for key, data in (found.get("binaryData") or {}).items()}
-    return choose(files, source.get("items"), optional, default_mode, "configmap references non-existent config key")
+    texts, encoded = found.get("data") or {}, found.get("binaryData") or {}
+    return choose(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
 
 
-def choose(files: Mapping[str, bytes], items: Any, optional: bool, default_mode: int, missing: str) -> dict[str, File]:
-    """All keys, or the selected ones at their paths."""
-    if not items:
-        return {key: File(data, default_mode) for key, data in files.items()}
+def choose(
+    texts: Mapping[str, str],
+    encoded: Mapping[str, str],
+    source: Mapping[str, Any],
+    default_mode: int,
+    budget: Budget,
+    missing: str,
+) -> dict[str, File]:
+    """All keys, or those of the source's items at their paths. encoded: the values in base64."""
     chosen = {}
-    for item in items:
-        data = files.get(item["key"])
-        if data is None:
-            if optional:
-                continue
-            raise VolumeError(f"{missing}: {item['key']}")
-        chosen[item["path"]] = File(data, mode_of(item, default_mode))
+    for item in source.get("items") or ({"key": key, "path": key} for key in chain(texts, encoded)):
+        key = item["key"]
+        if key in encoded or key in texts:
+            data = decode(encoded[key]) if key in encoded else texts[key].encode(errors="surrogateescape")
+            chosen[item["path"]] = budget.file(data, mode_of(item, default_mode))
+        elif not source.get("optional"):
+            raise VolumeError(f"{missing}: {key}")
     return chosen

@@ -9,10 +9,16 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-THREADS_MAX = 256
-"""One for each pod of a full node; they start on demand. A few large volumes would fill asyncio's own pool."""
+THREADS_MAX = 512
+"""Two for each pod of a full node; they start on demand. A few large volumes would fill asyncio's own pool, which the
+node's network and cgroups need."""
 
 _threads = ThreadPoolExecutor(THREADS_MAX, "volumes")
+
+
+def in_disk_thread(work: Callable[[], T]) -> asyncio.Future[T]:
+    """Run a blocking call whose duration depends on what a pod has written."""
+    return asyncio.get_running_loop().run_in_executor(_threads, work)
 
 
 class DiskQueue:
@@ -24,6 +30,6 @@ class DiskQueue:
 
     async def run(self, work: Callable[[], T]) -> T:
         await self._turn.acquire()
-        running = asyncio.get_running_loop().run_in_executor(_threads, work)
+        running = in_disk_thread(work)
         running.add_done_callback(lambda _: self._turn.release())
         return await asyncio.shield(running)

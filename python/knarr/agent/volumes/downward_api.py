@@ -6,10 +6,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..env import ConfigError, Sources, field_value, resource_value
-from .base import File, VolumeError, mode_of
+from .base import Budget, File, VolumeError, mode_of
 
 
-def payload(source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int) -> dict[str, File]:
+def payload(
+    source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
+) -> dict[str, File]:
     """source: items. Raises VolumeError for an unsupported field."""
     files = {}
     for item in source.get("items") or ():
@@ -21,5 +23,5 @@ def payload(source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources,
                 text = resource_value(pod, ref.get("containerName", ""), ref, sources)
         except ConfigError as error:
             raise VolumeError(str(error)) from None
-        files[item["path"]] = File(text.encode(errors="surrogateescape"), mode_of(item, default_mode))
+        files[item["path"]] = budget.file(text.encode(errors="surrogateescape"), mode_of(item, default_mode))
     return files

@@ -11,7 +11,7 @@ from knarr.kits.quantity import amount, quantity, whole
 from knarr.pods import pod_total
 
 from .. import mounts
-from .base import Context, VolumeError
+from .base import Budget, Context, VolumeError
 from .ownership import own
 
 
@@ -27,7 +27,7 @@ class EmptyDir:
     def _memory(self) -> bool:
         return self._spec.get("medium") == "Memory"
 
-    async def fetch(self) -> None:
+    async def fetch(self, budget: Budget) -> None:
         self._size_bytes = self._size() if self._memory else 0
 
     def setup(self) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 from .. import mounts
 from . import atomic, config_map, downward_api, nested, projected, secret
-from .base import Context, File
+from .base import Budget, Context, File
 from .ownership import own
 
 PLUGINS = {"configMap": "configmap", "secret": "secret", "downwardAPI": "downward-api", "projected": "projected"}
@@ -29,9 +29,9 @@ class FilesVolume:
         self._renew_at = math.inf
         self._files: dict[str, File] = {}
 
-    async def fetch(self) -> None:
+    async def fetch(self, budget: Budget) -> None:
         mode = self._spec.get("defaultMode")
-        self._files, self._renew_at = await self._payload(MODE if mode is None else int(mode))
+        self._files, self._renew_at = await self._payload(MODE if mode is None else int(mode), budget)
         atomic.check_paths(self._files)
 
     def setup(self) -> None:
@@ -52,15 +52,15 @@ class FilesVolume:
         self.path.chmod(0o777)
         own(self.path, self._context.fs_group, read_only=True)
 
-    async def _payload(self, mode: int) -> tuple[dict[str, File], float]:
+    async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
         if self._kind == "projected":
-            return await projected.payload(self._spec, self._context, mode)
+            return await projected.payload(self._spec, self._context, mode, budget)
         sources = self._context.sources()
         if self._kind == "configMap":
-            return config_map.payload(self._spec, sources, mode), math.inf
+            return config_map.payload(self._spec, sources, mode, budget), math.inf
         if self._kind == "secret":
-            return secret.payload(self._spec, sources, mode), math.inf
-        return downward_api.payload(self._spec, self._context.pod, sources, mode), math.inf
+            return secret.payload(self._spec, sources, mode, budget), math.inf
+        return downward_api.payload(self._spec, self._context.pod, sources, mode, budget), math.inf
 
     def renew_at(self) -> float:
         return self._renew_at

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from .base import VolumeError
+from .base import Budget, VolumeError
 
 _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
     "Directory": (stat.S_ISDIR, "a directory"),
@@ -30,7 +30,7 @@ class HostPath:
         self._kind = spec.get("type") or ""
         self.path = Path(spec["path"])
 
-    async def fetch(self) -> None:
+    async def fetch(self, budget: Budget) -> None:
         """The spec has all that is needed."""
 
     def setup(self) -> None:

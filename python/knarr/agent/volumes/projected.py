@@ -11,25 +11,27 @@ from typing import Any
 
 from ..podspec import every_container
 from . import config_map, downward_api, secret
-from .base import Context, File, VolumeError
+from .base import Budget, Context, File, VolumeError
 
 TOKEN_SECONDS = 3600
 
 
-async def payload(source: Mapping[str, Any], context: Context, default_mode: int) -> tuple[dict[str, File], float]:
+async def payload(
+    source: Mapping[str, Any], context: Context, default_mode: int, budget: Budget
+) -> tuple[dict[str, File], float]:
     """(files, when to renew the first token). Raises VolumeError with the errors of all sources."""
     files: dict[str, File] = {}
     errors: list[str] = []
     renew_at = math.inf
+    sources = context.sources()
     for part in source.get("sources") or ():
-        sources = context.sources()
         try:
             if one := part.get("configMap"):
-                files |= config_map.payload(one, sources, default_mode)
+                files |= config_map.payload(one, sources, default_mode, budget)
             elif one := part.get("secret"):
-                files |= secret.payload(one, sources, default_mode)
+                files |= secret.payload(one, sources, default_mode, budget)
             elif (one := part.get("downwardAPI")) is not None:
-                files |= downward_api.payload(one, context.pod, sources, default_mode)
+                files |= downward_api.payload(one, context.pod, sources, default_mode, budget)
             elif one := part.get("serviceAccountToken"):
                 seconds = int(one.get("expirationSeconds") or TOKEN_SECONDS)
                 token = await context.token(one.get("audience") or "", seconds)

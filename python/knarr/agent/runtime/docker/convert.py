@@ -8,6 +8,7 @@ processes, PID namespace. Annotations and whatever else Docker has no field for 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from datetime import datetime
@@ -288,13 +289,14 @@ def container(found: Document, image_ref: str) -> Container:
 def image(found: Document, pinned: bool) -> Image:
     """An image of a list or with details; only the latter has a user."""
     user = str((found.get("Config") or {}).get("User") or "").partition(":")[0]
+    numeric = re.fullmatch("[0-9]{1,18}", user)  # the runtime looks up anything else as a name
     return Image(
         id=found["Id"],
         tags=tuple(full_name(tag) for tag in found.get("RepoTags") or () if tag != "<none>:<none>"),
         digests=tuple(name for name in found.get("RepoDigests") or () if not name.startswith("<none>")),
         size=found["Size"],
-        uid=int(user) if user.isdecimal() else None,
-        username="" if user.isdecimal() else user,
+        uid=int(user) if numeric else None,
+        username="" if numeric else user,
         pinned=pinned,
     )
 

@@ -52,6 +52,8 @@ Mirrors = Callable[[str], Sequence[tuple[str, Mapping[str, str] | None]]]
 INFO_SECONDS = 30.0
 PULL_STALL_SECONDS = 900.0
 """How long a pull may report no progress."""
+OUTPUT_BYTES_MAX = 64 << 10
+"""How much is kept of each stream of a probe or hook. The rest is read and discarded."""
 EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
 """The Engine records an exit code shortly after the output has ended."""
 
@@ -249,7 +251,8 @@ class DockerRuntime:
         try:
             async with asyncio.timeout(timeout_seconds or None):
                 async for kind, data in connection.output(terminal=False):
-                    (stdout if kind == STDOUT else stderr).extend(data)
+                    kept = stdout if kind == STDOUT else stderr
+                    kept += data[: OUTPUT_BYTES_MAX - len(kept)]
         except TimeoutError:
             await self._kill_exec(exec_id)
             raise RuntimeCallError(f"command timed out after {timeout_seconds}s", timed_out=True) from None

@@ -183,12 +183,14 @@ async def run_command(
             tasks.spawn(_feed(streams["stdin"], process.connection), "stdin")
         if "resize" in streams:
             tasks.spawn(_resize(streams["resize"], process.resize), "resize")
-        names, refusal = {STDOUT: "stdout", STDERR: "stderr"}, b""
+        names, refusal, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
         async for kind, data in process.connection.output(terminal):
-            if data.startswith(REFUSED) or refusal:
-                refusal += data
+            # The process may print these words too, and then go on without end.
+            if refusal or (first and data.startswith(REFUSED)):
+                refusal = (refusal + data)[:BLOCK_BYTES]
             elif (target := streams.get(names.get(kind, ""))) is not None:
                 await target.write(data)
+            first = False
         code = await process.code()
         await _end(streams, failure(refusal.decode(errors="replace").strip()) if refusal else exit_status(code))
 
