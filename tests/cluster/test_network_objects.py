@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -31,6 +31,9 @@ from .hosts import ip
 
 PODS = "10.244.0.0/16"
 SYNTAX = "1.1.1.1 }\nflush ruleset\n#"
+MANY_ADDRESSES = [f"10.{n // 250}.{n % 250}.1" for n in range(2000)]
+MANY_ENDPOINTS = [{"addresses": [address]} for address in MANY_ADDRESSES[:1000]]
+MANY_PORTS = [{"name": f"p{n}", "port": n} for n in range(1, 2000)]
 generated = settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 
 
@@ -127,6 +130,9 @@ def test_any_service_leaves_the_others_working(
     ("spec", "endpoints", "kind", "message"),
     [
         ({"externalIPs": ["10.96.0.05"]}, {}, "Service", "10.96.0.5 is another Service's cluster IP"),
+        ({"externalIPs": MANY_ADDRESSES}, {"endpoints": MANY_ENDPOINTS}, "Service", "external addresses are ignored"),
+        ({}, {"endpoints": MANY_ENDPOINTS, "ports": MANY_PORTS}, "Service", "its endpoints are ignored"),
+        ({"clusterIP": "None"}, {"endpoints": MANY_ENDPOINTS, "ports": MANY_PORTS}, "Service", "endpoints are ignored"),
         ({}, {"ports": [{"port": 70000}]}, "EndpointSlice", "70000 is not a port number"),
         ({"clusterIP": "None"}, {"addressType": "FQDN"}, "EndpointSlice", "address type FQDN are ignored"),
     ],
@@ -175,6 +181,21 @@ def test_a_pod_does_not_start_while_the_policies_are_unknown(nft: Nft, monkeypat
     pods = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.244.0.2",))], Path())
     with pytest.raises(NetworkError, match="the API server has not listed the networkpolicies"):
         asyncio.run(Enforcer(Mock(), Mock(), "here", nft, PODS, pods).secure_pod("new"))
+
+
+async def test_a_new_pod_waits_for_a_policy_that_the_watch_has_not_received(
+    nft: Nft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(enforcement, "SECURE_SECONDS_MAX", 0.05)
+    pods, client = LocalPods(lambda: [LocalPod(item("new", spec={}), "sandbox", ("10.244.0.2",))], Path()), AsyncMock()
+    enforcer = Enforcer(client, Mock(), "here", nft, PODS, pods)
+    deliver(enforcer.policies)
+    client.list.return_value = {"items": []}
+    await enforcer.secure_pod("new", new=True)
+    client.list.return_value = {"items": [item("closed")]}
+    with pytest.raises(NetworkError, match="has not received the policy closed"):
+        await enforcer.secure_pod("new", new=True)
+    await enforcer.secure_pod("new")  # a restart does not depend on the API server
 
 
 def test_policies_apply_to_another_runtimes_network_unless_it_enforces_them(nft: Nft) -> None:

@@ -42,7 +42,7 @@ class Networking:
         self._network = NodeNetwork(settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods)
 
     def _pods(self) -> list[LocalPod]:
-        return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.sandboxes.values() if s.ready]
+        return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
 
     async def run(self) -> None:
         await self._network.run()
@@ -50,7 +50,7 @@ class Networking:
     async def secure_pod(self, uid: str) -> None:
         """Wait until the pod's NetworkPolicies are in force. Raises StartFailed."""
         try:
-            await self._network.secure_pod(uid)
+            await self._network.secure_pod(uid, new=not self._workers[uid].containers)
         except NetworkError as error:
             self._recorder.pod(self._workers[uid].pod, "Warning", "NetworkNotReady", str(error))
             raise StartFailed(CREATING, str(error)) from None

@@ -119,12 +119,19 @@ class PodActions:
 
     def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """All sandboxes and containers of this pod in the runtime, with all fields."""
-        self.sandboxes = dict(sandboxes)
+        # Lists do not have the addresses, which containers that outlive their sandbox still use.
+        known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
+        self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
         for container in containers.values():
             self._take(container)
         for gone in self.containers.keys() - containers.keys():
             del self.containers[gone]
         self._latch.set()
+
+    def connected_sandboxes(self) -> list[Sandbox]:
+        """Those that can send packets. A container keeps its network when the sandbox's own process has died."""
+        used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
+        return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
 
     def saw_container(self, container: Container) -> None:
         self._take(container)

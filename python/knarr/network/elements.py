@@ -21,6 +21,7 @@ same holds for a LoadBalancer if it has an endpoint on this node.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
@@ -137,6 +138,12 @@ class Elements:
 Numbering = dict[str, Endpoints]
 
 
+def element_count(service: Service, backends: Backends) -> int:
+    """About how many elements, or DNS records if it is headless, a Service needs."""
+    addresses = len(service.cluster_addresses) + len(service.external_addresses)
+    return (len(service.ports) + backends.size()) * max(addresses, 1)
+
+
 def elements_of(service: Service, backends: Backends, numbering: Numbering) -> Elements:
     """The elements of one Service in the maps of the IPv4 table.
 
@@ -215,15 +222,16 @@ def numbered(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoint, in
     staying = set(wanted)
     kept: list[tuple[str, int] | None] = [each if each in staying else None for each in numbering.get(key, [])]
     there = set(kept)
-    new = [each for each in wanted if each not in there]
+    new = deque(each for each in wanted if each not in there)
     for i, each in enumerate(kept):
         if each is None and new:
-            kept[i] = new.pop(0)
+            kept[i] = new.popleft()
     filled: list[tuple[str, int] | None] = [*kept, *new]
-    while None in filled:
-        last = filled.pop()
-        if last is not None:
-            filled[filled.index(None)] = last
+    for gap in [i for i, each in enumerate(filled) if each is None]:
+        while filled and filled[-1] is None:
+            filled.pop()
+        if gap < len(filled):
+            filled[gap] = filled.pop()
     order = [each for each in filled if each is not None]
     if order:
         numbering[key] = order

@@ -11,8 +11,8 @@ import logging
 import socket
 from typing import Any
 
-from knarr.client import Client, Resource
-from knarr.kits.tasks import Latch
+from knarr.client import ApiError, Client, Resource
+from knarr.kits.tasks import Backoff, Latch
 from knarr.network import kernel
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.elements import Elements
@@ -54,7 +54,7 @@ class Enforcer:
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: set[asyncio.Event] = set()
-        self._own_network = own_network
+        self._client, self._own_network = client, own_network
         self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
         self.pods = Watch(client, PODS, record, changed, state.put_pod, state.remove_pod, known_of)
         self.namespaces = Watch(
@@ -76,13 +76,19 @@ class Enforcer:
             tasks.create_task(self.namespaces.informer.run())
             tasks.create_task(self.pods.informer.run())
 
-    async def secure_pod(self, uid: str) -> None:
-        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
+    async def secure_pod(self, uid: str, new: bool = False) -> None:
+        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError.
+
+        new: it has had no container yet. Later ones must be able to start while the API server is away.
+        """
+        found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
+        if not found:  # it uses the host's network
+            return
+        if new:
+            await self._catch_up(found[0].pod["metadata"]["namespace"])
         if self.policies.informer.synced.is_set() and not self._is_needed():
             return
-        sandboxes = {each.sandbox_id for each in self._local.pods() if each.pod["metadata"]["uid"] == uid}
-        if not sandboxes:  # it uses the host's network
-            return
+        sandboxes = {each.sandbox_id for each in found}
         applied = asyncio.Event()
         self._waiting.add(applied)
         self._changed.set()
@@ -96,6 +102,29 @@ class Enforcer:
         unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
         if unguarded and self._own_network and self._state.policies:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
+
+    async def _catch_up(self, namespace: str) -> None:
+        """Wait until the watch has the namespace's policies. It may be behind that of the pods, for example while it
+        connects again. Raises NetworkError."""
+        backoff, obstacle = Backoff(0.02, 2.0), "the API server does not respond"
+        try:
+            async with asyncio.timeout(SECURE_SECONDS_MAX):
+                while obstacle := await self._missing_policy(namespace):  # noqa: ASYNC110 - it asks the server
+                    await asyncio.sleep(backoff.next())
+        except TimeoutError:
+            raise NetworkError(f"network policies are not in force yet: {obstacle}") from None
+
+    async def _missing_policy(self, namespace: str) -> str:
+        """Why the watch may lack a policy of the namespace; "" if it has all."""
+        try:
+            listed = await self._client.list(POLICIES, namespace)
+        except ApiError as error:
+            return f"they cannot be listed: {error}"
+        for meta in (item["metadata"] for item in listed["items"]):
+            known = self.policies.sink.objects.get((namespace, meta["name"]))
+            if known is None or int(known["metadata"]["resourceVersion"]) < int(meta["resourceVersion"]):
+                return f"the node has not received the policy {meta['name']}"
+        return ""
 
     def _is_needed(self) -> bool:
         if not self._state.policies:

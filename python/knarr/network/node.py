@@ -87,9 +87,10 @@ class NodeNetwork:
                 hint = "install iptables and the CNI plugins"
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
-    async def secure_pod(self, uid: str) -> None:
-        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError."""
-        await self._enforcer.secure_pod(uid)
+    async def secure_pod(self, uid: str, new: bool = False) -> None:
+        """Wait until the policies for the pod's running sandbox are in force. new: it has had no container yet. Raises
+        NetworkError."""
+        await self._enforcer.secure_pod(uid, new)
 
     async def _configure_kernel(self) -> None:
         await asyncio.to_thread(kernel.configure)

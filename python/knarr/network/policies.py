@@ -107,7 +107,7 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
         if direction.capitalize() not in types:
             return None
         try:
-            allowed = tuple(allowed_of(rule, peers, namespace) for rule in spec.get(direction) or ())
+            allowed = tuple(allowed_of(rule, peers, namespace) for rule in by_ports(spec.get(direction), peers))
         except (ValueError, LookupError, TypeError) as error:
             warn(f"this policy allows no {direction}: {error}")
             return ()
@@ -118,6 +118,19 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
         return allowed
 
     return Policy(selected(namespace, None, spec.get("podSelector")), rules(INGRESS, "from"), rules(EGRESS, "to"))
+
+
+def by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
+    """Rules with the same ports as one, so that a generated list with a rule for each address becomes one set."""
+    groups: dict[str, list[Object]] = defaultdict(list)
+    for rule in rules or ():
+        groups[json.dumps(rule.get("ports") or None, sort_keys=True)].append(rule)
+    return [
+        {"ports": same[0].get("ports"), peers: [peer for rule in same for peer in rule[peers]]}
+        if all(rule.get(peers) for rule in same)
+        else {"ports": same[0].get("ports")}
+        for same in groups.values()
+    ]
 
 
 def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:

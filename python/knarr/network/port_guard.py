@@ -29,7 +29,7 @@ class PortGuardTable(Table):
         ether type != { ip, arp } drop
         iifname . ether saddr != @macs drop
         iifname . ip saddr @addresses accept
-        iifname . arp saddr ip @addresses accept
+        iifname . arp saddr ip @addresses iifname . arp saddr ether @macs accept
         drop
     }
     chain prerouting { type filter hook prerouting priority -300; iifname @ports goto from_pod; }

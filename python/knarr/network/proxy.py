@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from knarr.client import Client, Resource
 from knarr.kits.tasks import Latch, describe_error
-from knarr.network.elements import Elements, Numbering, elements_of, merged, owners
+from knarr.network.elements import Elements, Numbering, element_count, elements_of, merged, owners
 from knarr.network.health import HealthPorts, local_endpoints
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.reconcile import reconcile
@@ -26,6 +26,8 @@ log = logging.getLogger("knarr.network")
 
 SERVICES = Resource("", "v1", "services", "Service")
 SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+ELEMENTS_MAX = 1_000_000
+"""Of one Service. Addresses, ports and endpoints multiply, so two small objects could use up every node's memory."""
 
 
 class Names(Protocol):
@@ -129,6 +131,11 @@ class State:
             self.problems[key] = f"the external address {min(taken)} is another Service's cluster IP and is ignored"
             remaining = tuple(each for each in service.external_addresses if each not in taken)
             service = replace(service, external_addresses=remaining)
+        if (count := element_count(service, behind)) > ELEMENTS_MAX:
+            service, ignored = replace(service, external_addresses=()), "external addresses"
+            if element_count(service, behind) > ELEMENTS_MAX:
+                behind, ignored = Backends(), "endpoints"
+            self.problems[key] = f"its {ignored} are ignored: it needs {count} entries, and the limit is {ELEMENTS_MAX}"
         if names:
             names.put(service, behind)
         if self.answered_here.isdisjoint(service.cluster_addresses):

@@ -80,6 +80,10 @@ class Slice:
     family: int
     ports: tuple[tuple[str, str, int], ...] = ()
     endpoints: tuple[Endpoint, ...] = ()
+    numbers: dict[tuple[str, str], int] = field(init=False, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "numbers", {(name, protocol): n for name, protocol, n in reversed(self.ports)})
 
 
 @dataclass(slots=True)
@@ -88,13 +92,17 @@ class Backends:
 
     slices: dict[str, Slice] = field(default_factory=dict)
 
+    def size(self) -> int:
+        """The number of pairs of an endpoint and a port."""
+        return sum(len(each.endpoints) * len(each.ports) for each in self.slices.values())
+
     def endpoints(self, port: ServicePort, family: int) -> list[tuple[Endpoint, int]]:
         """(endpoint, port number) for a Service's port, each address once, in a stable order."""
         found: dict[tuple[str, int], Endpoint] = {}
         for each in self.slices.values():
             if each.family != family:
                 continue
-            number = next((n for name, protocol, n in each.ports if (name, protocol) == (port.name, port.protocol)), 0)
+            number = each.numbers.get((port.name, port.protocol))
             if not number:
                 continue
             for endpoint in each.endpoints:

@@ -7,6 +7,7 @@ import asyncio
 import os
 import threading
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -210,3 +211,14 @@ async def test_a_grpc_probe_can_name_a_long_service() -> None:
     async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
         outcome = await grpc_health("127.0.0.1", server.sockets[0].getsockname()[1], "s" * 300, 60.0)
     assert "health rpc probe failed" in outcome.text
+
+
+async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_policies(tmp_path: Path) -> None:
+    async with TestNode(tmp_path, "hollow") as node:
+        node.run("p", {})
+        await node.until_ready("p")
+        assert node.agent is not None
+        (worker,) = node.agent.workers.values()
+        (sandbox,) = worker.sandboxes.values()
+        worker.saw({sandbox.id: replace(sandbox, ready=False, ips=())}, worker.containers)
+        assert [each.ips for each in worker.connected_sandboxes()] == [sandbox.ips]

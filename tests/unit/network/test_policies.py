@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
-from knarr.network.policies import Gate, State, joined, pod_at, pod_of
+from knarr.network.policies import RULES_MAX, Gate, State, joined, pod_at, pod_of
 
 NODE = "here"
 
@@ -228,3 +228,17 @@ def test_a_new_sandbox_does_not_inherit_the_rights_of_its_address() -> None:
     assert rules_of(state.settle(), "egress", "10.244.0.2") == ["return", "drop"]
     state.set_running([pod_at(pod("new", "", podIPs=[]), "10.244.0.2", here=True)])
     assert rules_of(state.settle(), "egress", "10.244.0.2") == ["drop"]
+
+
+def test_a_rule_for_each_of_many_addresses_stays_below_the_limit() -> None:
+    blocks = [{"ipBlock": {"cidr": f"10.{n // 100}.{n % 100}.1/32"}} for n in range(RULES_MAX + 1)]
+    rules = [{"from": [block], "ports": [{"port": 443}]} for block in blocks]
+    made = settled([policy(ingress=rules)], [pod("web", "10.244.0.2")])
+    allowed, _ = rules_of(made, "ingress", "10.244.0.2")
+    assert allowed.count(",") == RULES_MAX and allowed.endswith("10.50.0.1 } meta l4proto tcp th dport { 443 } return")
+
+
+def test_a_rule_without_peers_opens_its_ports_to_all_beside_one_with_peers() -> None:
+    rules = [{"from": [{"podSelector": {}}], "ports": [{"port": 80}]}, {"ports": [{"port": 80}]}]
+    made = settled([policy(ingress=rules)], [pod("web", "10.244.0.2")])
+    assert rules_of(made, "ingress", "10.244.0.2") == ["meta l4proto tcp th dport { 80 } return", "drop"]
