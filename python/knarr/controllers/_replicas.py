@@ -15,6 +15,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import available_in, pod_of
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
@@ -134,6 +135,7 @@ class Replicas:
             ),
             writes=(
                 Writes(PODS, ("create", "delete", "patch")),
+                Writes(self.resource, ("get",)),
                 Writes(self.resource, ("patch",), "status", ("status",)),
             ),
             reconcile=self.reconcile,
@@ -151,9 +153,9 @@ class Replicas:
         adopted: list[Pod] = []
         if found.deleted is None:
             owner = controller_reference(self.resource, found.name, found.uid)
-            for pod in pods.strays(found.uid, selector):
+            for pod in beside(found, pods.strays(found.uid, selector)):
                 plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
-            adopted = [pod for pod in pods.orphans(selector, found.namespace) if _active(pod)]
+            adopted = adoptable(views, self.resource, found, filter(_active, pods.orphans(selector, found.namespace)))
             for pod in adopted:
                 plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
         work = _Work(self.resource, views, plan, found, selector, adopted, now)
@@ -208,7 +210,10 @@ def _manage(work: _Work, active: int) -> None:
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
         owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _active(pod)]
-        chosen = rank([*owned, *work.adopted], _related(work.views, found))[: min(-missing, _BURST)]
+        # The counts include pods of other namespaces that name this owner, until the garbage collector removes them.
+        own = beside(found, owned)
+        surplus = max(-missing - (len(owned) - len(own)), 0)
+        chosen = rank([*own, *work.adopted], _related(work.views, found))[: min(surplus, _BURST)]
         for pod in chosen:
             done = Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}")
             failed = Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning")

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Final, NamedTuple, Protocol
 
 from knarr.client.protocol import Object, Resource
 from knarr.codec import json_dumps
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, adopt, controller_reference, safe_name
 from knarr.controllers.runtime.plan import Plan, Write
@@ -92,8 +93,8 @@ def data_hash(data: Object, collisions: int) -> str:
 def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Revision]:
     """The revisions of a set, oldest template first. Those without a controller are adopted."""
     lens = views[Revision]
-    revisions = lens.controlled_by(found.uid)
-    for orphan in lens.orphans(found.selector, found.namespace):
+    revisions = beside(found, lens.controlled_by(found.uid))
+    for orphan in adoptable(views, resource, found, lens.orphans(found.selector, found.namespace)):
         owner = controller_reference(resource, found.name, found.uid)
         plan.writes.append(adopt(CONTROLLER_REVISIONS, orphan.namespace, orphan.name, orphan.uid, owner))
         revisions.append(orphan)

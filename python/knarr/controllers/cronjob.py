@@ -15,6 +15,7 @@ from zoneinfo import ZoneInfoNotFoundError
 from knarr.client.protocol import Object, Resource
 from knarr.controllers._cronjob.schedule import Schedule, due
 from knarr.controllers._job.pods import JOBS
+from knarr.controllers._ownership import beside
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, format_time, parse_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -84,7 +85,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if cronjob is None:
         return plan
     status = cronjob.status or {}
-    jobs = views[Child].controlled_by(cronjob.uid)
+    jobs = beside(cronjob, views[Child].controlled_by(cronjob.uid))
     instant = int(now.timestamp())
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
     work = _Work(plan, cronjob, jobs, instant, cronjob.spec or {}, status, active)

@@ -18,6 +18,7 @@ from knarr.client.protocol import Object
 from knarr.controllers import _revisions
 from knarr.controllers._daemonset.nodes import REVISION, Choice, DaemonSet, Node, Pod, make
 from knarr.controllers._daemonset.rollout import Step, is_new, replace, surges
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._revisions import Newest, Revision
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
@@ -97,16 +98,16 @@ def _claim(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
     lens = views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
-    for pod in lens.controlled_by(found.uid):
+    for pod in beside(found, lens.controlled_by(found.uid)):
         if pod.uid in strays:
             plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
         else:
             pods.append(pod)
-    for pod in lens.orphans(found.selector, found.namespace):
-        if pod.deleted is None:
-            owner = controller_reference(DAEMON_SETS, found.name, found.uid)
-            plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
-            pods.append(pod)
+    orphans = (pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None)
+    for pod in adoptable(views, DAEMON_SETS, found, orphans):
+        owner = controller_reference(DAEMON_SETS, found.name, found.uid)
+        plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
+        pods.append(pod)
     return pods
 
 
@@ -289,6 +290,7 @@ CONTROLLER = Controller(
         ),
     ),
     writes=(
+        Writes(DAEMON_SETS, ("get",)),
         Writes(PODS, ("create", "delete", "patch")),
         Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),
         Writes(DAEMON_SETS, ("patch",), "status", ("status",)),

@@ -20,6 +20,7 @@ from knarr.client.protocol import Object
 from knarr.controllers._annotations import number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HASH, REVISION, Deployment, Pod, ReplicaSet
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     DEPLOYMENTS,
@@ -119,18 +120,18 @@ def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str,
     """(the deployment's sets, whether others are being adopted). Also releases sets that no longer match the
     selector."""
     lens = views[ReplicaSet]
-    strays = lens.strays(deployment.uid, selector)
+    strays = beside(deployment, lens.strays(deployment.uid, selector))
     gone = {row.uid for row in strays}
-    sets = [row for row in lens.controlled_by(deployment.uid) if row.uid not in gone]
+    sets = [row for row in beside(deployment, lens.controlled_by(deployment.uid)) if row.uid not in gone]
     adopting = False
     if deployment.deleted is None:
         owner = controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)
         for row in strays:
             plan.writes.append(release(REPLICA_SETS, row.namespace, row.name, row.uid, deployment.uid))
-        for row in lens.orphans(selector, deployment.namespace):
-            if row.deleted is None:
-                plan.writes.append(adopt(REPLICA_SETS, row.namespace, row.name, row.uid, owner))
-                adopting = True
+        orphans = (row for row in lens.orphans(selector, deployment.namespace) if row.deleted is None)
+        for row in adoptable(views, DEPLOYMENTS, deployment, orphans):
+            plan.writes.append(adopt(REPLICA_SETS, row.namespace, row.name, row.uid, owner))
+            adopting = True
     return sets, adopting
 
 
@@ -268,7 +269,10 @@ def _recreate(work: _Work) -> bool:
         return False
     pods = work.views[Pod]
     running = [
-        pod.name for row in work.old for pod in pods.controlled_by(row.uid) if pod.phase not in ("Succeeded", "Failed")
+        pod.name
+        for row in work.old
+        for pod in beside(row, pods.controlled_by(row.uid))
+        if pod.phase not in ("Succeeded", "Failed")
     ]
     if running:
         work.plan.report.append(f"waiting for {len(running)} old pods to end")
@@ -391,6 +395,7 @@ CONTROLLER = Controller(
         Watch(PODS, Pod),
     ),
     writes=(
+        Writes(DEPLOYMENTS, ("get",)),
         Writes(
             DEPLOYMENTS, ("patch",), "status", ("status", "metadata.annotations['deployment.kubernetes.io/revision']")
         ),

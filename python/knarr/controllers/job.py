@@ -15,6 +15,7 @@ from knarr.client.protocol import Object
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.count import Change, Count, Ending, Numbers, release, writes
 from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Maker, Outcome, Pod, value
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import PODS, controller_reference, parse_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
@@ -77,7 +78,7 @@ def _claim(views: Views, plan: Plan, job: Job) -> list[Pod]:
     pods = views[Pod]
     if job.deleted is None:
         owner = controller_reference(JOBS, job.name, job.uid)
-        for pod in pods.strays(job.uid, job.selector):
+        for pod in beside(job, pods.strays(job.uid, job.selector)):
             body: Object = {
                 "metadata": {
                     "ownerReferences": [{"$patch": "delete", "uid": job.uid}],
@@ -85,11 +86,11 @@ def _claim(views: Views, plan: Plan, job: Job) -> list[Pod]:
                 }
             }
             plan.writes.append(_patch(pod, body))
-        for pod in pods.orphans(job.selector, job.namespace):
-            if pod.deleted is None:
-                body = {"metadata": {"ownerReferences": [owner], "finalizers": [TRACKING]}}
-                plan.writes.append(_patch(pod, body))
-    return pods.controlled_by(job.uid)
+        orphans = (pod for pod in pods.orphans(job.selector, job.namespace) if pod.deleted is None)
+        for pod in adoptable(views, JOBS, job, orphans):
+            body = {"metadata": {"ownerReferences": [owner], "finalizers": [TRACKING]}}
+            plan.writes.append(_patch(pod, body))
+    return beside(job, pods.controlled_by(job.uid))
 
 
 def _patch(pod: Pod, body: Object) -> Write:
@@ -292,6 +293,7 @@ CONTROLLER = Controller(
         Watch(PODS, Outcome),
     ),
     writes=(
+        Writes(JOBS, ("get",)),
         Writes(JOBS, ("patch",), "status", ("status",)),
         Writes(PODS, ("create", "delete", "patch"), fields=("metadata.finalizers",)),
     ),

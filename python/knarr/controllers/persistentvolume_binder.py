@@ -65,6 +65,8 @@ def _claim(views: Views, plan: Plan, claim: Claim, now: datetime) -> None:
                 lost = "Bound claim has lost its PersistentVolume. Data on the volume is lost!"
                 plan.events.append(_event(claim, "ClaimLost", lost, "Warning"))
                 plan.writes.append(_claim_status(claim, {"phase": "Lost"}))
+        elif volume is not None and not volume.get("claimRef") and not _may_take(claim, volume):
+            plan.events.append(_mismatch(claim, volume))
         elif volume is not None and (not volume.get("claimRef") or volume.is_for(claim)):
             _bind(plan, claim, volume, now)
         return
@@ -73,10 +75,20 @@ def _claim(views: Views, plan: Plan, claim: Claim, now: datetime) -> None:
         if fits(volume, claim):
             _bind(plan, claim, volume, now)
         else:
-            why = f'Cannot bind to requested volume "{volume.name}": it does not have what the claim asks for'
-            plan.events.append(_event(claim, "VolumeMismatch", why, "Warning"))
+            plan.events.append(_mismatch(claim, volume))
         return
     _provision(views, plan, claim)
+
+
+def _may_take(claim: Claim, volume: Volume) -> bool:
+    """Whether a claim gets the free volume that it names. Otherwise it could get, and later delete, the data of a class
+    that its quota does not allow."""
+    return bool(claim.says(BIND_COMPLETED)) or (volume.deleted is None and fits(volume, claim))
+
+
+def _mismatch(claim: Claim, volume: Volume) -> Event:
+    why = f'Cannot bind to requested volume "{volume.name}": it does not have what the claim asks for'
+    return _event(claim, "VolumeMismatch", why, "Warning")
 
 
 def _provision(views: Views, plan: Plan, claim: Claim) -> None:
@@ -156,7 +168,9 @@ def _offer(views: Views, plan: Plan, volume: Volume, now: datetime) -> None:
     waiting = [claim for claim in views[Claim].with_field("status.phase", "Pending") if claim.deleted is None]
     for claim in sorted(waiting, key=lambda claim: (claim.created or "", claim.uid)):
         named = claim.get("volumeName")
-        if named == volume.name or (not named and fits(volume, claim) and best(views, claim) == volume):
+        if (named == volume.name and _may_take(claim, volume)) or (
+            not named and fits(volume, claim) and best(views, claim) == volume
+        ):
             _bind(plan, claim, volume, now)
             return
 

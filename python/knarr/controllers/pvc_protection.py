@@ -33,6 +33,7 @@ class Pod(NamedTuple):
     revision: int
     node: Annotated[str | None, "spec.nodeName"]
     volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
+    grace: Annotated[int | None, "metadata.deletionGracePeriodSeconds"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -54,7 +55,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 def _row(pod: Object) -> Pod:
     metadata, spec = pod["metadata"], pod["spec"]
-    return Pod(metadata["namespace"], metadata["name"], metadata["uid"], 0, spec.get("nodeName"), spec.get("volumes"))
+    identity = (metadata["namespace"], metadata["name"], metadata["uid"], 0)
+    return Pod(*identity, spec.get("nodeName"), spec.get("volumes"), metadata.get("deletionGracePeriodSeconds"))
 
 
 def _used(pods: list[Pod]) -> set[str]:
@@ -64,7 +66,8 @@ def _used(pods: list[Pod]) -> set[str]:
         for volume in (pod.volumes or ()) if pod.node else ():
             if "persistentVolumeClaim" in volume:
                 names.add(volume["persistentVolumeClaim"]["claimName"])
-            elif "ephemeral" in volume:
+            elif "ephemeral" in volume and pod.grace != 0:
+                # A pod that its node has stopped may wait for this claim, if it is deleted in the foreground.
                 names.add(f"{pod.name}-{volume['name']}")
     return names
 
@@ -82,7 +85,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(CLAIMS, Claim, (ItsNamespace(),)),
         # A pod's volumes never change, so only its creation and deletion matter.
-        Watch(PODS, Pod, (ItsNamespace(fields=("spec.volumes",)),)),
+        Watch(PODS, Pod, (ItsNamespace(fields=("spec.volumes", "metadata.deletionGracePeriodSeconds")),)),
     ),
     writes=(Writes(CLAIMS, ("patch",), fields=("metadata.finalizers",)), Writes(PODS, ("list",))),
     reconcile=reconcile,

@@ -18,6 +18,7 @@ from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
 from knarr.controllers import _revisions
+from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import available_in
 from knarr.controllers._revisions import Newest, Revision
 from knarr.controllers._statefulset import claims
@@ -134,16 +135,17 @@ def _claim(work: _Work) -> list[Pod]:
     found, lens = work.found, work.views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
-    for pod in lens.controlled_by(found.uid):
+    for pod in beside(found, lens.controlled_by(found.uid)):
         if pod.uid not in strays and ordinal_of(found, pod) is not None:
             pods.append(pod)
         elif found.deleted is None:
             work.plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
     if found.deleted is None:
-        for pod in lens.orphans(found.selector, found.namespace):
-            if pod.deleted is None and ordinal_of(found, pod) is not None:
-                work.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
-                pods.append(pod)
+        orphans = lens.orphans(found.selector, found.namespace)
+        fitting = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod) is not None)
+        for pod in adoptable(work.views, STATEFUL_SETS, found, fitting):
+            work.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
+            pods.append(pod)
     return pods
 
 
@@ -297,6 +299,7 @@ CONTROLLER = Controller(
         ),
     ),
     writes=(
+        Writes(STATEFUL_SETS, ("get",)),
         Writes(PODS, ("create", "delete", "patch")),
         Writes(CLAIMS, ("create", "patch"), fields=("metadata.ownerReferences",)),
         Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),

@@ -11,8 +11,9 @@ Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -20,6 +21,8 @@ from knarr.controllers.runtime.objects import NODES, PODS, format_time, parse_ti
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 from knarr.pods import Placement
+
+_REASON: Final = "DeletionByTaintManager"
 
 
 class Node(NamedTuple):
@@ -38,6 +41,8 @@ class Pod(NamedTuple):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     tolerations: Annotated[list[dict[str, Any]] | None, "spec.tolerations"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
+    disruption: Annotated[str | None, "status.conditions[type=DisruptionTarget].reason"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -73,17 +78,18 @@ def _evict(pod: Pod, now: datetime) -> list[Write]:
     target = {
         "type": "DisruptionTarget",
         "status": "True",
-        "reason": "DeletionByTaintManager",
+        "reason": _REASON,
         "message": "Taint manager: deleting due to NoExecute taint",
         "lastTransitionTime": format_time(now),
     }
     where = (PODS, pod.namespace, pod.name)
     status = {"status": {"conditions": [target]}}
     event = _event(pod, f"Marking for deletion Pod {pod.namespace}/{pod.name}")
-    return [
-        Write("patch", *where, status, "status", "strategic", uid=pod.uid, missing_ok=True),
-        Write("delete", *where, uid=pod.uid, group=1, missing_ok=True, on_success=event),
-    ]
+    failed = replace(_event(pod, "Cannot mark the pod for deletion: {error}"), type="Warning")
+    mark = Write("patch", *where, status, "status", "strategic", uid=pod.uid, missing_ok=True, on_failure=failed)
+    # A pod that is marked does not wait for the status writes of others, which may fail.
+    writes = [] if (pod.disrupted, pod.disruption) == ("True", _REASON) else [mark]
+    return [*writes, Write("delete", *where, uid=pod.uid, group=len(writes), missing_ok=True, on_success=event)]
 
 
 def _event(pod: Pod, message: str) -> Event:

@@ -55,12 +55,12 @@ def test_the_committed_roles_are_those_of_the_declarations() -> None:
     assert committed.read_text(encoding="utf-8") == table(), "run: python -m tools generate roles"
 
 
-def test_a_role_grants_what_is_declared_and_no_reading() -> None:
+def test_a_role_grants_what_is_declared_and_no_lists() -> None:
     replicaset = next(c for c in load() if c.name == "replicaset")
     granted = {(g, r): r_["verbs"] for r_ in rules(replicaset) for g in r_["apiGroups"] for r in r_["resources"]}
     assert granted[("", "pods")] == ["create", "delete", "patch"]
     assert granted[("apps", "replicasets/status")] == ["patch"]
-    assert ("apps", "replicasets") not in granted
+    assert granted[("apps", "replicasets")] == ["get"], "only to confirm an adoption"
     names = [made["metadata"]["name"] for made in roles(load()) if made["kind"] == "ClusterRole"]
     assert "system:controller:generic-garbage-collector" in names and len(names) == len(NAMES)
 

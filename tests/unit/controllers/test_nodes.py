@@ -10,7 +10,8 @@ import pytest
 from knarr.controllers import node_lifecycle, taint_eviction
 from knarr.controllers._node.zones import Rates, Zones
 from knarr.controllers.runtime.objects import NODES, PODS
-from support import START, World
+from knarr.controllers.runtime.plan import Write
+from support import START, Refused, World
 
 UNREACHABLE = "node.kubernetes.io/unreachable"
 FOR_A_WHILE = {"key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}
@@ -204,3 +205,21 @@ def test_tolerated_time_starts_when_the_controller_sees_the_taint(added: dict[st
     assert w.step("taint-eviction", "/n1").writes == []
     w.now += timedelta(seconds=300)
     assert {write.name for write in w.step("taint-eviction", "/n1").writes} == {"leaves"}
+
+
+def test_a_pod_whose_status_cannot_be_written_does_not_keep_others_on_a_tainted_node() -> None:
+    w = World(taint_eviction.CONTROLLER)
+    w.put(NODES, {"metadata": {"name": "n1"}, "spec": {"taints": [{"key": "k", "effect": "NoExecute"}]}})
+    for name in ("bad", "good"):
+        w.put(PODS, {"metadata": {"name": name, "namespace": "a"}, "spec": {"nodeName": "n1"}})
+    write = w.write
+
+    def reject_bad(each: Write) -> Any:
+        if each.name == "bad":
+            raise Refused("too large")
+        return write(each)
+
+    w.write = reject_bad  # type: ignore[method-assign]
+    for _ in range(2):
+        w.step("taint-eviction", "/n1")
+    assert [pod["metadata"]["name"] for pod in w.of(PODS) if "deletionTimestamp" in pod["metadata"]] == ["good"]

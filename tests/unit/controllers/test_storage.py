@@ -267,3 +267,29 @@ def test_a_claim_is_protected_for_a_pod_that_is_newer_than_the_list(monkeypatch:
         w.end(claim(w, name), CLAIMS)
     w.settle()
     assert list(state(w)) == ["used"]
+
+
+@pytest.mark.parametrize("volume_first", [True, False])
+def test_a_claim_does_not_get_a_volume_of_another_class_by_naming_it(volume_first: bool) -> None:
+    w = world()
+    made = claim(w, "c", cls="")
+    steps = [
+        partial(volume, w, "gold", cls="by-hand"),
+        partial(w.put, CLAIMS, made | {"spec": made["spec"] | {"volumeName": "gold"}}),
+    ]
+    for step in steps if volume_first else reversed(steps):
+        step()
+        w.settle()
+    assert state(w) == {"c": ("Pending", "gold"), "gold": ("Available", "")}
+
+
+@pytest.mark.parametrize(("grace", "stays"), [(30, True), (0, False)])
+def test_an_ephemeral_claim_does_not_wait_for_a_stopped_pod_that_waits_for_it(grace: int, stays: bool) -> None:
+    w = world()
+    metadata = {"name": "p", "namespace": "a", "finalizers": ["foregroundDeletion"]}
+    pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": [{"name": "v", "ephemeral": {}}]}})
+    w.end(claim(w, "p-v"), CLAIMS)
+    w.settle()
+    w.end(pod, grace=grace)
+    w.settle()
+    assert bool(w.of(CLAIMS)) is stays

@@ -1,0 +1,44 @@
+"""Which objects a workload owns, and which it may adopt.
+
+Source: kubernetes `pkg/controller/controller_ref_manager.go`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Protocol, TypeVar
+
+from knarr.client.errors import ApiError, NotFound
+from knarr.client.protocol import Resource
+from knarr.controllers.runtime.declare import Question, Views
+
+
+class Row(Protocol):
+    @property
+    def namespace(self) -> str: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def uid(self) -> str: ...
+
+
+R = TypeVar("R", bound=Row)
+
+
+def beside(owner: Row, rows: Iterable[R]) -> list[R]:
+    """The rows in the owner's namespace. An object in any other can name its uid too, but does not belong to it."""
+    return [row for row in rows if row.namespace == owner.namespace]
+
+
+def adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
+    """The orphans, if the server confirms that the owner exists and is not being deleted. The view may be behind, and
+    the garbage collector would delete what a deleted owner adopts. Raises ApiError if the server cannot tell."""
+    rows = list(orphans)
+    if not rows:
+        return rows
+    (found,) = views.ask(Question(resource.path(owner.namespace, owner.name)))
+    if isinstance(found, NotFound):
+        return []
+    if isinstance(found, ApiError):
+        raise found
+    return rows if found["metadata"]["uid"] == owner.uid and not found["metadata"].get("deletionTimestamp") else []
