@@ -16,6 +16,8 @@ from .runtime import Limits
 QUOTA_PERIOD_US = 100_000
 QUOTA_MIN_US = 1_000
 SHARES_MIN, SHARES_MAX = 2, 262_144
+LIMIT_MAX = 2**63 - 1
+"""The API accepts larger quantities than a runtime's fields can hold."""
 GUARANTEED_OOM_SCORE = -997
 BESTEFFORT_OOM_SCORE = 1000
 SYSTEM_CRITICAL_PRIORITY = 2_000_000_000
@@ -42,7 +44,7 @@ def cpu_weight(cpu_shares: int) -> int:
 
 def quota(millicores: int) -> int:
     """CFS quota in us per QUOTA_PERIOD_US; 0 for no limit."""
-    return max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US) if millicores else 0
+    return min(max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US), LIMIT_MAX) if millicores else 0
 
 
 def container_limits(
@@ -57,7 +59,7 @@ def container_limits(
         cpu_shares=shares(cpu_request),
         cpu_quota=quota(cpu_limit),
         cpu_period=QUOTA_PERIOD_US if cpu_limit else 0,
-        memory=whole(amount(limits, "memory")),
+        memory=min(whole(amount(limits, "memory")), LIMIT_MAX),
         oom_score_adj=oom_score(pod, container, memory_capacity),
         unified=unified or {},
     )
@@ -78,7 +80,7 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
         cpu_shares=shares(pods.pod_total(spec, "requests")["cpu"]),
         cpu_quota=quota(cpu_limit),
         cpu_period=QUOTA_PERIOD_US,
-        memory=limits["memory"] if limited("memory") else 0,
+        memory=min(limits["memory"], LIMIT_MAX) if limited("memory") else 0,
     )
 
 

@@ -1,15 +1,24 @@
-"""Changes an object in one place to a value that has the field's type, but that nobody expects."""
+"""Changes objects to values that have their field's type, but that nobody expects. A real server decides which are
+accepted. ODD_SEEDS=100 searches for longer."""
 
 from __future__ import annotations
 
 import copy
+import os
 from collections.abc import Iterator
+from contextlib import suppress
 from random import Random
 from typing import Any
 
+from knarr.apiserver.local import Local
 from knarr.client.protocol import Object
+from knarr.controllers import load
+from knarr.errors import StatusError
 from knarr.kubectl.schemas import Schema, schema
 
+SEEDS = range(int(os.environ.get("ODD_SEEDS", "5")))
+RESOURCES = {watch.resource.kind: watch.resource for controller in load() for watch in controller.watches}
+IDENTITY = ("name", "namespace", "uid", "creationTimestamp")
 _NUMBERS = (0, 1, 3, -1, 2**31 - 1, -(2**31))
 _TEXTS = (
     *("", "a", "a/b", "..", "a\n{b}", "\N{SUPERSCRIPT TWO}", "-1", "9" * 30, "9" * 5000, "0-2147483646", "[]", "null"),
@@ -24,12 +33,50 @@ _VALUES: dict[str, tuple[Any, ...]] = {
     "string": _TEXTS,
     "bytes": ("", "/w=="),
     "IntOrString": (*_NUMBERS, "0%", "100%", "007%", "9999999999%", "a"),
-    "Quantity": ("0", "1n", "-1", "8Ei", "1e400", ".5"),
+    "Quantity": ("0", "1n", "-1", "7Ei", "8Ei", "9223372036854775807", "1e400", ".5"),
     "Time": tuple(f"{day}Z" for day in _DAYS),
     "MicroTime": tuple(f"{day}.000000Z" for day in _DAYS),
 }
 _UNTYPED = ({}, {"spec": 1}, {"spec": {"template": {}}}, [], "a")
 _KEYS = ("a", "cpu", "controller.kubernetes.io/pod-deletion-cost", "batch.kubernetes.io/job-index-failure-count")
+
+
+def stored(server: Local, item: Object) -> Object:
+    """The object as the server stores it, with its status. Raises StatusError if it is rejected."""
+    resource = RESOURCES[item["kind"]]
+    identity = {key: item["metadata"][key] for key in IDENTITY if item["metadata"].get(key)}
+    metadata = {key: item["metadata"].get(key) for key in ("labels", "annotations", "ownerReferences")}
+    name = "10.96.9.9" if item["kind"] == "IPAddress" else "odd"
+    namespace = "default" if resource.namespaced else ""
+    where = (resource.group, resource.version, resource.plural, namespace)
+    body = item | {"apiVersion": resource.api_version, "metadata": metadata | {"name": name}}
+    has_status = item.get("status") and item["kind"] != "Namespace"  # no controller here would remove a namespace
+    found = server.request("create", *where, body=body, query={} if has_status else {"dryRun": "All"})
+    if has_status:
+        try:
+            if item["kind"] == "Pod":  # the scheduler may have written meanwhile
+                del found["metadata"]["resourceVersion"]
+            found = server.update(found | {"status": item["status"]}, "status")
+        finally:
+            unprotect = {"metadata": {"finalizers": None}}
+            server.request("patch", *where, name, body=unprotect, content_type="application/merge-patch+json")
+            server.request("delete", *where, name, body={"gracePeriodSeconds": 0, "propagationPolicy": "Background"})
+    kept = {key: found["metadata"][key] for key in (*metadata, "namespace") if key in found["metadata"]}
+    return found | {"metadata": kept | identity | {"finalizers": item["metadata"].get("finalizers") or []}}
+
+
+def odd_objects(server: Local, ordinary: list[Object], rng: Random, changes: int) -> list[Object]:
+    """The objects after those of some random changes that the server accepts."""
+    items = list(ordinary)
+    for _ in range(changes):
+        index = rng.randrange(len(items))
+        changed, description = mutate(items[index], rng)
+        changed["metadata"] |= {key: items[index]["metadata"].get(key) for key in (*IDENTITY, "finalizers")}
+        with suppress(StatusError):
+            items[index] = stored(server, changed)
+            print(changed["metadata"]["name"], description)  # shown if the test fails
+    assert items != ordinary
+    return items
 
 
 def mutate(item: Object, rng: Random) -> tuple[Object, str]:

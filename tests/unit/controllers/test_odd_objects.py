@@ -6,9 +6,7 @@ accepted, and all controllers reconcile what it stored. ODD_SEEDS=100 searches f
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
 from random import Random
@@ -22,17 +20,14 @@ from knarr.client.protocol import Object
 from knarr.controllers import load
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Question
 from knarr.controllers.runtime.objects import NODES, PODS, format_time
-from knarr.errors import StatusError
-from odd_values import mutate
+from odd_values import RESOURCES, SEEDS, odd_objects, stored
 from support import START, World, settle
 from test_certificates import CLIENT, asked, authority
 
 CONTROLLERS = load()
-RESOURCES = {watch.resource.kind: watch.resource for controller in CONTROLLERS for watch in controller.watches}
 SETTINGS = authority()
 CHANGES = 150
 WRITES_MAX = 2000
-IDENTITY = ("name", "namespace", "uid", "creationTimestamp")
 
 
 class WholeWorld(World):
@@ -62,28 +57,6 @@ def server() -> Iterator[Local]:
         yield cluster._running()[0].local
 
 
-def stored(server: Local, item: Object) -> Object:
-    """The object as the server stores it, with its status. Raises StatusError if it is rejected."""
-    resource = RESOURCES[item["kind"]]
-    identity = {key: item["metadata"][key] for key in IDENTITY if item["metadata"].get(key)}
-    metadata = {key: item["metadata"].get(key) for key in ("labels", "annotations", "ownerReferences")}
-    name = "10.96.9.9" if item["kind"] == "IPAddress" else "odd"
-    namespace = "default" if resource.namespaced else ""
-    where = (resource.group, resource.version, resource.plural, namespace)
-    body = item | {"apiVersion": resource.api_version, "metadata": metadata | {"name": name}}
-    has_status = item.get("status") and item["kind"] != "Namespace"  # no controller here would remove a namespace
-    found = server.request("create", *where, body=body, query={} if has_status else {"dryRun": "All"})
-    if has_status:
-        try:
-            found = server.update(found | {"status": item["status"]}, "status")
-        finally:
-            unprotect = {"metadata": {"finalizers": None}}
-            server.request("patch", *where, name, body=unprotect, content_type="application/merge-patch+json")
-            server.request("delete", *where, name, body={"gracePeriodSeconds": 0, "propagationPolicy": "Background"})
-    kept = {key: found["metadata"][key] for key in (*metadata, "namespace") if key in found["metadata"]}
-    return found | {"metadata": kept | identity | {"finalizers": item["metadata"].get("finalizers") or []}}
-
-
 @pytest.fixture(scope="module")
 def ordinary(server: Local) -> list[Object]:
     """The cluster's objects, including those that the controllers create."""
@@ -105,17 +78,10 @@ def ordinary(server: Local) -> list[Object]:
     return [stored(server, item | {"kind": resource.kind}) for (resource, _, _), item in w.objects.items()]
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("ODD_SEEDS", "5"))))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_every_controller_handles_what_the_api_accepts(server: Local, ordinary: list[Object], seed: int) -> None:
-    rng, items = Random(seed), list(ordinary)
-    for _ in range(CHANGES):
-        index = rng.randrange(len(items))
-        changed, description = mutate(items[index], rng)
-        changed["metadata"] |= {key: items[index]["metadata"].get(key) for key in (*IDENTITY, "finalizers")}
-        with suppress(StatusError):
-            items[index] = stored(server, changed)
-            print(changed["metadata"]["name"], description)  # shown if the test fails
-    assert items != ordinary
+    rng = Random(seed)
+    items = odd_objects(server, ordinary, rng, CHANGES)
     deleted = {"deletionTimestamp": format_time(START), "deletionGracePeriodSeconds": 30}
     w = WholeWorld([item | {"metadata": item["metadata"] | deleted} if rng.random() < 0.05 else item for item in items])
     check_all_plans(w)
