@@ -19,11 +19,12 @@ from knarr.agent.env import ConfigError, Sources, environment, expand, expand_al
 from knarr.agent.observed import Observed
 from knarr.agent.podspec import TERMINATION_PATH, NodeFacts, dns, hosts_file, hosts_path, termination_file
 from knarr.agent.runtime import Container, ContainerState, Image
-from knarr.agent.runtime.docker import convert, runtime
+from knarr.agent.runtime.docker import convert, runtime, streams
 from knarr.agent.security import check_non_root
 from knarr.agent.shared import Shared
 from knarr.agent.status import Host, pod_status
 
+from tests.cluster.agent.fake_api import FakeApi
 from tests.cluster.agent.node import TestNode
 
 FORGED = "a\nnameserver 192.0.2.1 #"
@@ -222,3 +223,41 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
         (sandbox,) = worker.sandboxes.values()
         worker.saw({sandbox.id: replace(sandbox, ready=False, ips=())}, worker.containers)
         assert [each.ips for each in worker.connected_sandboxes()] == [sandbox.ips]
+
+
+async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path) -> None:
+    async with TestNode(tmp_path, "hollow", pod_max_pids=50) as node:
+        assert node.agent is not None
+        node.agent._shared.cgroups = groups = Mock()
+        node.run("p", {})
+        await node.until_ready("p")
+        assert groups.create.call_args.args[2] == 50
+
+
+async def test_pods_are_removed_only_by_a_list_with_the_newest_state(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    versions, respond = [], FakeApi._list
+
+    async def record(api: FakeApi, request: Any, plural: str, namespace: str) -> Any:
+        if plural == "pods" and "watch" not in request.query:
+            versions.append(request.query.get("resourceVersion"))
+        return await respond(api, request, plural, namespace)
+
+    monkeypatch.setattr(FakeApi, "_list", record)
+    async with TestNode(tmp_path, "hollow"):
+        assert versions == [None]
+
+
+async def test_docker_passes_on_output_that_quotes_its_own_error() -> None:
+    pieces = [b"log: ", streams.REFUSED, b"more"]
+
+    async def output(terminal: bool) -> AsyncIterator[tuple[int, bytes]]:
+        for piece in pieces:
+            yield 1, piece
+
+    opened = {name: AsyncMock(headers={"streamtype": name}) for name in ("error", "stdout")}
+    session = Mock(opened=AsyncMock(**{"get.side_effect": opened.values()}))
+    process = streams.Process(Mock(output=output), AsyncMock(), AsyncMock(return_value=0))
+    await streams.run_command(session, set(opened), False, AsyncMock(return_value=process))
+    assert [call.args[0] for call in opened["stdout"].write.await_args_list] == pieces
