@@ -24,6 +24,7 @@ mod fault;
 mod formats;
 pub mod functions;
 mod host;
+pub mod interrupt;
 mod issues;
 mod lexer;
 mod lint;
@@ -170,6 +171,7 @@ impl Expression {
 
     /// The same, with what the host knows.
     fn evaluate_with<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64, host: &dyn Host<'a>) -> Outcome<'a> {
+        interrupt::check();
         let mut run = eval::Run::new(variables, limit, host);
         let value = run.eval(&self.root);
         Outcome { value, cost: run.cost }

@@ -79,19 +79,16 @@ fn remove(value: &mut Value, field: &str) {
     }
 }
 
-/// The requests of the claim to which a rule is applied.
-fn requests<'v>(scope: &Scope<'v>) -> &'v [Value] {
-    let mut frame: Option<&Frame<'v>> = Some(scope.frame);
-    while let Some(here) = frame {
-        let found = here.value.get("requests").or_else(|| here.value.path(&["spec", "devices", "requests"]));
-        if let Some(requests) =
-            found.and_then(Value::as_list).filter(|list| list.iter().all(|one| one.as_map().is_some()))
-        {
-            return requests;
-        }
-        frame = here.parent;
-    }
-    &[]
+/// A request of the claim to which a rule is applied.
+fn request<'v>(scope: &Scope<'v>, name: &str) -> Option<&'v Value> {
+    const PLACES: [&[&str]; 2] = [&["requests"], &["spec", "devices", "requests"]];
+    let with_requests = |frame: &'v Frame<'v>| {
+        let (place, found) = PLACES.into_iter().find_map(|place| Some((place, frame.value.path(place)?)))?;
+        // Constraints and configurations have lists of names that are called `requests`, too.
+        found.as_list()?.first().is_none_or(|one| one.as_map().is_some()).then_some((frame, place))
+    };
+    let (frame, place) = std::iter::successors(Some(scope.frame), |frame| frame.parent).find_map(with_requests)?;
+    frame.named(place, name)
 }
 
 /// The name of a request in the claim, or of one of its alternatives: `gpu`, `gpu/large`.
@@ -107,7 +104,7 @@ fn request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let messages = formats::dns1123_label(part);
         errors.extend(messages.into_iter().map(|message| FieldError::invalid(path.clone(), *part, message)));
     }
-    let known = requests(scope).iter().filter(|request| text(request, "name") == parts[0]).any(|request| {
+    let known = request(scope, parts[0]).is_some_and(|request| {
         let has = |part| list(request, "firstAvailable").iter().any(|one| text(one, "name") == part);
         parts.get(1).is_none_or(|part| has(*part))
     });

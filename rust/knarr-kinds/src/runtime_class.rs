@@ -1,7 +1,7 @@
 //! RuntimeClass: the admission plugin of the same name. It adds the overhead, node selector and tolerations of a pod's
 //! class to the pod, and refuses pods whose class does not exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found};
 use knarr_schema::error::quote;
@@ -153,15 +153,23 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
 
 /// Removes tolerations that others include; of equal ones the first is kept.
 fn merge(all: Vec<Value>) -> Vec<Value> {
-    let mut merged: Vec<Value> = Vec::new();
-    for (index, one) in all.iter().enumerate() {
-        let before = merged.iter().any(|other| includes(other, one));
-        let later = all[index + 1..].iter().any(|other| !same(other, one) && includes(other, one));
-        if !before && !later {
-            merged.push(one.clone());
-        }
+    fn place(one: &Value) -> (&str, &str) {
+        (text(one, "key"), if text(one, "operator") == "Exists" { "" } else { text(one, "value") })
     }
-    merged
+    let mut by_place: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (index, one) in all.iter().enumerate() {
+        by_place.entry(place(one)).or_default().push(index);
+    }
+    let mut kept = vec![false; all.len()];
+    for (index, one) in all.iter().enumerate() {
+        knarr_cel::interrupt::check();
+        // Only one with the same key and value, with any value, or with any key can include it.
+        let places = [place(one), (text(one, "key"), ""), ("", "")];
+        let mut others = places.iter().filter_map(|place| by_place.get(place)).flatten();
+        kept[index] =
+            !others.any(|&at| (if at <= index { kept[at] } else { !same(&all[at], one) }) && includes(&all[at], one));
+    }
+    all.into_iter().zip(kept).filter_map(|(one, kept)| kept.then_some(one)).collect()
 }
 
 /// Whether a toleration covers everything that another one tolerates.

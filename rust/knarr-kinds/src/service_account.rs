@@ -208,9 +208,10 @@ fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     }
     limit_variables(account, pod, "initContainers", "init container")?;
     limit_variables(account, pod, "containers", "container")?;
+    let allowed = by_field(list(account, &["imagePullSecrets"]), "name");
     for (index, secret) in list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
         let secret = text(secret, "name");
-        if !list(account, &["imagePullSecrets"]).iter().any(|s| text(s, "name") == secret) {
+        if !allowed.contains_key(secret) {
             return Err(format!(
                 "imagePullSecrets[{index}].name=\"{secret}\" is not allowed because service account {account_name} does not reference that imagePullSecret"
             ));

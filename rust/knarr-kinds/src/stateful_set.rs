@@ -45,7 +45,8 @@ fn claimed_volumes(spec: &mut Value, _old: Option<&Value>) {
         return;
     }
     let own = spec.path(&["template", "spec", "volumes"]).and_then(Value::as_list).unwrap_or(&[]);
-    let others = own.iter().filter(|volume| !names.iter().any(|name| name == text(volume, "name"))).cloned();
+    let replaced: std::collections::BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    let others = own.iter().filter(|volume| !replaced.contains(text(volume, "name"))).cloned();
     let claimed = names
         .iter()
         .map(|name| value!({"name": (name.as_str()), "persistentVolumeClaim": {"claimName": (name.as_str())}}));

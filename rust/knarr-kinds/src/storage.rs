@@ -132,8 +132,9 @@ fn node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.extend(formats::qualified_name(key).into_iter().map(|m| FieldError::invalid(place.text(), key, m)));
         }
     }
-    for old in scope.old.and_then(Value::as_list).unwrap_or(&[]) {
-        for new in drivers.iter().filter(|new| text(new, "name") == text(old, "name") && !same(new, old)) {
+    let olds = crate::by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
+    for new in drivers {
+        if olds.get(text(new, "name")).is_some_and(|old| !same(new, old)) {
             errors.push(FieldError::invalid(scope.path.text(), shown_driver(new), "field is immutable"));
         }
     }

@@ -102,22 +102,24 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let place = scope.path.index(index);
         let expressions = place.field("matchLabelExpressions");
         let mut labels: Vec<(&str, BTreeSet<&str>)> = Vec::new();
+        let mut keys = BTreeSet::new();
         for (at, expression) in list(term, &["matchLabelExpressions"]).iter().enumerate() {
             let (key, at) = (text(expression, "key"), expressions.index(at));
             let values: Vec<&str> = list(expression, &["values"]).iter().filter_map(Value::as_str).collect();
             if values.is_empty() {
                 errors.push(FieldError::required(at.child("values"), ""));
             }
-            for (index, value) in values.iter().enumerate().filter(|(index, value)| values[..*index].contains(value)) {
+            let mut distinct = BTreeSet::new();
+            for (index, value) in values.iter().enumerate().filter(|(_, value)| !distinct.insert(**value)) {
                 errors.push(FieldError::duplicate(at.field("values").index(index).text(), *value));
             }
             for why in formats::qualified_name(key) {
                 errors.push(FieldError::invalid(at.child("key"), key, why));
             }
-            if labels.iter().any(|(known, _)| *known == key) {
+            if !keys.insert(key) {
                 errors.push(FieldError::duplicate(at.child("key"), key));
             }
-            labels.push((key, values.into_iter().collect()));
+            labels.push((key, distinct));
         }
         labels.sort();
         if !seen.insert(labels) {

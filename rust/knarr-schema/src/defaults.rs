@@ -172,7 +172,7 @@ pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: boo
 
 /// Whether a condition holds for a value without surrounding groups.
 pub(crate) fn test(condition: &Condition, value: &Value, old: Option<&Value>) -> bool {
-    let frame = Frame { value, old, parent: None };
+    let frame = Frame::new(value, old, None);
     condition.holds(&Scope { value, old, path: &crate::path::Path::ROOT, frame: &frame, groups: &NoGroups })
 }
 

@@ -1,6 +1,17 @@
 //! A field path, as a linked list on the stack. Descending costs nothing; the text is created only when an error is
 //! reported.
 
+/// Bytes of a path's text, beyond which names are cut off. Every error below a long key would repeat it.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+fn push_name(out: &mut String, name: &str) {
+    let end = name.floor_char_boundary(TEXT_BYTES_MAX.saturating_sub(out.len()));
+    out.push_str(&name[..end]);
+    if end < name.len() {
+        out.push_str("...");
+    }
+}
+
 /// One step from the parent; the root has none.
 #[derive(Clone, Copy, Debug)]
 pub struct Path<'a> {
@@ -71,7 +82,7 @@ impl<'a> Path<'a> {
                 if !out.is_empty() {
                     out.push('.');
                 }
-                out.push_str(name);
+                push_name(out, name);
             }
             Step::Index(index) => {
                 out.push('[');
@@ -80,7 +91,7 @@ impl<'a> Path<'a> {
             }
             Step::Key(key) => {
                 out.push('[');
-                out.push_str(key);
+                push_name(out, key);
                 out.push(']');
             }
         }

@@ -181,6 +181,18 @@ impl Map {
         }
     }
 
+    /// Removes a key in constant time. In a large map, the last key takes its place.
+    pub fn remove_unordered(&mut self, key: &str) -> Option<Value> {
+        let Repr::Large(large) = &mut self.0 else { return self.remove(key) };
+        let Large { entries, index } = &mut **large;
+        let (position, _) = index.find_entry(hash(key), |&p| entries[p as usize].0 == key).ok()?.remove();
+        let (_, value) = entries.swap_remove(position as usize);
+        if let Some((moved, _)) = entries.get(position as usize) {
+            *index.find_mut(hash(moved), |&p| p as usize == entries.len())? = position;
+        }
+        Some(value)
+    }
+
     /// Keeps the entries for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &mut Value) -> bool) {
         match &mut self.0 {

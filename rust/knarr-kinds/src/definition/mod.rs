@@ -115,12 +115,14 @@ fn stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
         return;
     }
     let stored = versions(new).iter().filter(|version| is(version, "storage")).map(|version| text(version, "name"));
-    for name in stored.filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
+    // There must be only one, and each error shows the whole list.
+    for name in stored.take(8).filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
         errors.push(FieldError::invalid(path, known.clone(), format!("must have the storage version {name}")));
     }
+    let declared = crate::by_field(versions(new), "name");
     for (index, version) in all.iter().enumerate() {
         let name = version.as_str().unwrap_or("");
-        if !versions(new).iter().any(|version| text(version, "name") == name) {
+        if !declared.contains_key(name) {
             let detail = format!(
                 "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a \
                  storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"

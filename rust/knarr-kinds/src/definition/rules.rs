@@ -1,5 +1,6 @@
 //! The validation rules in a definition's schemas: they must compile, and not be too costly.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use knarr_cel::schema::{Decl, Kind};
@@ -64,7 +65,7 @@ pub fn texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 /// Compiles all rules of a schema that is structural. errors: those found so far; rules in parts that have some are not
 /// compiled, because what they see is not certain.
 pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let wrong: Vec<String> = errors.iter().map(|error| error.path.clone()).collect();
+    let wrong: BTreeSet<String> = errors.iter().map(|error| error.path.clone()).collect();
     let mut walk = Walk { wrong, errors, total: 0, costly: Vec::new() };
     let root = Place { decl: None, count: Some(1), uncorrelated: None };
     walk.schema(schema, path, true, root);
@@ -92,7 +93,7 @@ struct Place {
 }
 
 struct Walk<'a> {
-    wrong: Vec<String>,
+    wrong: BTreeSet<String>,
     errors: &'a mut Vec<FieldError>,
     total: u64,
     costly: Vec<(String, u64)>,
@@ -140,7 +141,7 @@ impl Walk<'_> {
             self.schema(items, &path.field("items"), false, below(inner, uncorrelated));
         }
         let own = path.text();
-        let clean = !self.wrong.iter().any(|wrong| wrong.starts_with(&own));
+        let clean = !self.wrong.range(own.clone()..).next().is_some_and(|wrong| wrong.starts_with(&own));
         if clean && !list(schema, RULES).is_empty() {
             self.rules(schema, &path.field(RULES), &decl, &place);
         }

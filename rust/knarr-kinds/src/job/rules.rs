@@ -1,6 +1,8 @@
 //! Job: rules for its generated selector, the policies that end it, and lists of indexes. Source: kubernetes
 //! `pkg/apis/batch/validation/validation.go`.
 
+use std::collections::BTreeSet;
+
 use super::labels::{NAME_LABEL, OLD_NAME_LABEL, OLD_UID_LABEL, UID_LABEL};
 use crate::{list, text};
 use knarr_schema::error::quote;
@@ -191,7 +193,7 @@ pub fn failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
         errors.push(FieldError::too_many(rules_path.text(), rules.len(), POLICY_RULES_MAX));
     }
     let pod = scope.value.path(&["template", "spec"]).unwrap_or(&NULL);
-    let containers: Vec<&str> =
+    let containers: BTreeSet<&str> =
         ["containers", "initContainers"].iter().flat_map(|field| list(pod, field)).map(|c| text(c, "name")).collect();
     for (index, rule) in rules.iter().enumerate() {
         let path = rules_path.index(index);
@@ -236,7 +238,7 @@ fn condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) 
     }
 }
 
-fn exit_codes(codes: &Value, path: &Path<'_>, containers: &[&str], errors: &mut Errors) {
+fn exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&str>, errors: &mut Errors) {
     let operator = text(codes, "operator");
     choice(operator, &OPERATORS, path.child("operator"), errors);
     if let Some(name) = codes.get("containerName").and_then(Value::as_str).filter(|name| !containers.contains(name)) {
@@ -250,12 +252,13 @@ fn exit_codes(codes: &Value, path: &Path<'_>, containers: &[&str], errors: &mut 
     } else if values.len() > EXIT_CODES_MAX {
         errors.push(FieldError::too_many(values_path.text(), values.len(), EXIT_CODES_MAX));
     }
+    let mut seen = BTreeSet::new();
     for (index, value) in values.iter().enumerate() {
         let path = values_path.index(index);
         if operator == "In" && value.as_i64() == Some(0) {
             errors.push(FieldError::invalid(path.text(), value.clone(), "must not be 0 for the In operator"));
         }
-        if values[..index].contains(value) {
+        if !seen.insert(value.as_i64()) {
             errors.push(FieldError::duplicate(path.text(), value.clone()));
         }
     }

@@ -39,8 +39,8 @@ fn summarize(pod: &Value) -> Summary {
         reason = "SchedulingGated".into();
     }
     let inits = list(pod, &["spec", "initContainers"]);
-    let restartable =
-        |name: &str| inits.iter().any(|c| c.str_at(&["name"]) == name && c.str_at(&["restartPolicy"]) == "Always");
+    let by_name = crate::by_field(inits, "name");
+    let restartable = |name: &str| by_name.get(name).is_some_and(|c| c.str_at(&["restartPolicy"]) == "Always");
     let total = list(pod, &["spec", "containers"]).len()
         + inits.iter().filter(|c| c.str_at(&["restartPolicy"]) == "Always").count();
     let (mut ready, mut restarts, mut sidecar_restarts) = (0, 0, 0);
@@ -140,6 +140,8 @@ pub fn readiness_gates(row: &Row<'_>) -> Value {
     if gates.is_empty() {
         return "<none>".into();
     }
-    let met = gates.iter().filter(|g| has_condition(row.object, g.str_at(&["conditionType"]))).count();
+    let conditions = crate::by_field(list(row.object, &["status", "conditions"]), "type");
+    let found = gates.iter().filter_map(|gate| conditions.get(gate.str_at(&["conditionType"])));
+    let met = found.filter(|condition| condition.str_at(&["status"]) == "True").count();
     format!("{met}/{}", gates.len()).into()
 }

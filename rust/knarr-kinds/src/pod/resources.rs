@@ -204,16 +204,11 @@ fn claims(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if list.is_empty() {
         return;
     }
-    let known: BTreeSet<&str> = scope
-        .frame
-        .parent
-        .map_or(&NULL, |f| f.value)
-        .get("resourceClaims")
-        .and_then(Value::as_list)
-        .unwrap_or(&[])
-        .iter()
-        .filter_map(|claim| claim.get("name")?.as_str())
-        .collect();
+    let spec = scope.frame.parent;
+    let all = spec.map_or(&NULL, |spec| spec.value).get("resourceClaims").and_then(Value::as_list).unwrap_or(&[]);
+    // Every error repeats these names.
+    let shown: BTreeSet<&str> = all.iter().take(32).filter_map(|claim| claim.get("name")?.as_str()).collect();
+    let mut with_request = BTreeSet::new();
     let path = scope.path.field("claims");
     let mut seen: BTreeSet<String> = BTreeSet::new();
     for (index, claim) in list.iter().enumerate() {
@@ -224,18 +219,23 @@ fn claims(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::required(place.clone(), ""));
         } else {
             let key = if request.is_empty() { name.to_string() } else { format!("{name}/{request}") };
-            let overlaps = request.is_empty() && seen.iter().any(|k| k.split_once('/').is_some_and(|(n, _)| n == name));
+            let overlaps = request.is_empty() && with_request.contains(name);
             if seen.contains(name) || overlaps {
                 errors.push(FieldError::duplicate(place.clone(), name));
             } else if !seen.insert(key.clone()) {
                 errors.push(FieldError::duplicate(place.clone(), key));
+            } else if !request.is_empty() {
+                with_request.insert(name);
             }
         }
-        if !known.contains(name) {
+        if spec.and_then(|spec| spec.named(&["resourceClaims"], name)).is_none_or(|claim| claim.get("name").is_none()) {
             let mut detail = String::from("must be one of the names in pod.spec.resourceClaims");
-            match known.is_empty() {
+            match shown.is_empty() {
                 true => detail.push_str(" which is empty"),
-                false => detail.push_str(&format!(": {}", known.iter().copied().collect::<Vec<_>>().join(", "))),
+                false => detail.push_str(&format!(": {}", shown.iter().copied().collect::<Vec<_>>().join(", "))),
+            }
+            if all.len() > 32 {
+                detail.push_str(", ...");
             }
             let value = Some(Value::Str(Str::from(name)));
             errors.push(FieldError { path: place, reason: Reason::NotFound, value, detail });

@@ -31,6 +31,8 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if text(now, "qosClass") != text(was, "qosClass") {
         errors.push(FieldError::invalid(path.child("qosClass"), text(now, "qosClass"), "field is immutable"));
     }
+    let mut containers = by_field(list(spec, "initContainers"), "name");
+    containers.extend(by_field(list(spec, "containers"), "name"));
     for (field, kind) in [
         ("containerStatuses", Kind::Main),
         ("initContainerStatuses", Kind::Init),
@@ -44,7 +46,7 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let name = text(was, "name");
             let next = current.get(name);
             let revived = next.is_some_and(|s| s.path(&["state", "terminated"]).is_none());
-            if revived && !may_restart(spec, name, code, kind) {
+            if revived && !may_restart(spec, containers.get(name).copied(), code, kind) {
                 let detail = "may not be transitioned to non-terminated state";
                 errors.push(FieldError::forbidden(place.index(index).child("state"), detail));
             }
@@ -75,16 +77,12 @@ enum Kind {
     Ephemeral,
 }
 
-fn may_restart(spec: &Value, name: &str, code: i64, kind: Kind) -> bool {
+fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: Kind) -> bool {
     let policy = match text(spec, "restartPolicy") {
         "" => "Always",
         policy => policy,
     };
-    let own = ["containers", "initContainers"]
-        .iter()
-        .flat_map(|field| list(spec, field))
-        .find(|c| text(c, "name") == name)
-        .map_or("", |c| text(c, "restartPolicy"));
+    let own = container.map_or("", |c| text(c, "restartPolicy"));
     match (kind, own) {
         (Kind::Ephemeral, _) => false,
         (_, "Always") => true,

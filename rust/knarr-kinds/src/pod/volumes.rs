@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::path::Path;
-use knarr_schema::rules::{NULL, Scope};
+use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
@@ -17,16 +17,10 @@ fn messages(format: &str, value: &str, path: String, errors: &mut Vec<FieldError
     }
 }
 
-/// The volumes that the mounts or devices name. The search begins at the end, where the token that all containers mount is.
+/// The volumes that the mounts or devices name.
 fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
-    let mut wanted = by_field(scope.value.as_list().unwrap_or(&[]), "name");
-    let count = wanted.len();
-    let volumes = list(scope.frame.parent.map_or(&NULL, |f| f.value), "volumes").iter().rev();
-    volumes
-        .map(|volume| (text(volume, "name"), volume))
-        .filter(|(name, _)| wanted.remove(name).is_some())
-        .take(count)
-        .collect()
+    let names = scope.value.as_list().unwrap_or(&[]).iter().map(|mount| text(mount, "name"));
+    names.filter_map(|name| Some((name, scope.frame.parent?.named(&["volumes"], name)?))).collect()
 }
 
 pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

@@ -8,7 +8,7 @@
 
 mod usage;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_schema::admission::{AdmissionRequest, Count, Denied, Exceeded, Operation, Pass, Plugin, Read, Reads, all};
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
@@ -66,6 +66,8 @@ fn of_scope(scope: &str) -> Option<&'static [&'static str]> {
     }
 }
 
+const REPEATED_ERRORS_MAX: usize = 8;
+
 fn fits(scope: &str, resource: &str) -> bool {
     !is_standard_quota(resource) || of_scope(scope).is_none_or(|resources| resources.contains(&resource))
 }
@@ -73,14 +75,20 @@ fn fits(scope: &str, resource: &str) -> bool {
 /// Applied to the spec: its scopes must exist, be consistent, and apply to the limited resources.
 fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bounded: Vec<&str> = scope.get("hard").as_map().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
+    let mut known_fits = BTreeMap::new();
+    let mut applies = |name: &str| {
+        of_scope(name).is_none()
+            || *known_fits.entry(name.to_owned()).or_insert_with(|| bounded.iter().all(|resource| fits(name, resource)))
+    };
     let (all_scopes, path) = (scope.get("scopes"), scope.path.field("scopes"));
     let invalid = |path: String, value: &Value, detail: &str| FieldError::invalid(path, value.clone(), detail);
     let names: BTreeSet<&str> = all_scopes.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
+    // These errors are equal, and each shows the whole list.
+    for _ in names.iter().filter(|name| of_scope(name).is_none()).take(REPEATED_ERRORS_MAX) {
+        errors.push(invalid(path.text(), all_scopes, "unsupported scope"));
+    }
     for name in &names {
-        if of_scope(name).is_none() {
-            errors.push(invalid(path.text(), all_scopes, "unsupported scope"));
-        }
-        if !bounded.iter().all(|resource| fits(name, resource)) {
+        if !applies(name) {
             errors.push(invalid(path.text(), all_scopes, "unsupported scope applied to resource"));
         }
     }
@@ -91,13 +99,15 @@ fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let selector_path = scope.path.field("scopeSelector");
     let path = selector_path.field("matchExpressions");
     let expressions = list(selector, "matchExpressions");
+    let mut misapplied = 0;
     for expression in expressions {
         let (name, operator) = (text(expression, "scopeName"), text(expression, "operator"));
         let values = expression.get("values").unwrap_or(&NULL);
         if of_scope(name).is_none() {
             errors.push(invalid(path.child("scopeName"), &name.into(), "unsupported scope"));
         }
-        if !bounded.iter().all(|resource| fits(name, resource)) {
+        if !applies(name) && misapplied < REPEATED_ERRORS_MAX {
+            misapplied += 1;
             errors.push(invalid(path.text(), &shown_selector(expressions), "unsupported scope applied to resource"));
         }
         let by_value = matches!(name, "PriorityClass" | "VolumeAttributesClass");

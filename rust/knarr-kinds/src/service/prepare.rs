@@ -1,6 +1,8 @@
 //! Prepares a Service for validation: it synchronizes the two address fields, keeps allocated values, and removes those
 //! that its type no longer has.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use knarr_schema::prepare::put;
 use knarr_schema::rules::NULL;
 use knarr_schema::rules::immutable::same;
@@ -26,12 +28,10 @@ pub fn changed_type(service: &mut Value, old: Option<&Value>) {
     }
     let takes_ports = |kind: &str| kind == "NodePort" || kind == "LoadBalancer";
     if takes_ports(was) && !takes_ports(&is) {
-        let olds: Vec<Value> = old.path(&["spec", "ports"]).and_then(Value::as_list).unwrap_or(&[]).to_vec();
+        let olds: BTreeSet<i64> = ports(old).filter_map(|port| port.get("nodePort")?.as_i64()).collect();
         let ports = service.path_mut(&["spec", "ports"]).and_then(Value::as_list_mut);
         for port in ports.into_iter().flatten() {
-            let number = port.get("nodePort").cloned();
-            if number.is_some()
-                && olds.iter().any(|old| old.get("nodePort") == number.as_ref())
+            if port.get("nodePort").and_then(Value::as_i64).is_some_and(|number| olds.contains(&number))
                 && let Some(port) = port.as_map_mut()
             {
                 port.remove("nodePort");
@@ -112,15 +112,15 @@ fn keep_allocated(service: &mut Value, old: &Value) {
     }
     let takes_ports = |kind: &str| kind == "NodePort" || kind == "LoadBalancer";
     if takes_ports(&was) && takes_ports(&is) {
-        let olds: Vec<Value> = old.path(&["spec", "ports"]).and_then(Value::as_list).unwrap_or(&[]).to_vec();
-        let given: Vec<i64> = ports(service).filter_map(|p| p.get("nodePort")?.as_i64()).collect();
+        let key = |port: &Value| (port.get("port").and_then(Value::as_i64), port.str_at(&["protocol"]).to_owned());
+        let olds: BTreeMap<_, _> = ports(old).map(|port| (key(port), port)).collect();
+        let given: BTreeSet<i64> = ports(service).filter_map(|p| p.get("nodePort")?.as_i64()).collect();
         let list = service.path_mut(&["spec", "ports"]).and_then(Value::as_list_mut);
         for port in list.into_iter().flatten() {
             if port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0 {
                 continue;
             }
-            let twin =
-                olds.iter().find(|o| o.get("port") == port.get("port") && o.get("protocol") == port.get("protocol"));
+            let twin = olds.get(&key(port));
             let number = twin.and_then(|twin| twin.get("nodePort")).and_then(Value::as_i64);
             if let (Some(number), Some(port)) = (number.filter(|n| !given.contains(n)), port.as_map_mut()) {
                 port.insert("nodePort", number);

@@ -40,12 +40,13 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         _ => {}
     }
     let family_path = scope.path.field("ipFamilies");
+    let mut seen_families = BTreeSet::new();
     for (index, family) in families.iter().enumerate() {
         let place = family_path.index(index).text();
         if !matches!(*family, "IPv4" | "IPv6") {
             errors.push(FieldError::not_supported(place.clone(), *family, &["IPv4", "IPv6"]));
         }
-        if families[..index].contains(family) {
+        if !seen_families.insert(family) {
             errors.push(FieldError::duplicate(place, *family));
         }
     }

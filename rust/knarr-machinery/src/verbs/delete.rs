@@ -343,7 +343,8 @@ fn collector_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions)
     if foreground {
         after.push(FOREGROUND.to_owned());
     }
-    let same = before.len() == after.len() && before.iter().all(|one| after.iter().any(|other| other == one));
+    let kept: std::collections::BTreeSet<&str> = after.iter().map(String::as_str).collect();
+    let same = before.len() == after.len() && before.iter().all(|one| kept.contains(one));
     (!same).then_some(after)
 }
 

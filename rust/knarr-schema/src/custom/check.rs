@@ -14,12 +14,17 @@ use super::counterparts::Counterparts;
 use super::node::{Additional, Checks, Child, Kind, List, Node};
 use crate::error::{FieldError, Reason, quote};
 
+/// Bytes of errors after which the rest of a value is not checked. Each item of a long list may repeat a long part of
+/// the schema.
+pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
+
 /// The errors of a value, and how many checks it has passed.
 #[derive(Default)]
 struct Outcome {
     errors: Vec<Found>,
     /// The texts of `errors`.
     texts: BTreeSet<String>,
+    text_bytes: usize,
     matches: usize,
 }
 
@@ -31,9 +36,14 @@ struct Found {
 
 impl Outcome {
     fn add(&mut self, found: Found) {
-        if self.texts.insert(found.text.clone()) {
+        if !self.is_full() && self.texts.insert(found.text.clone()) {
+            self.text_bytes += found.text.len();
             self.errors.push(found);
         }
+    }
+
+    fn is_full(&self) -> bool {
+        self.text_bytes > ERROR_BYTES_MAX
     }
 
     fn merge(&mut self, other: Outcome) {
@@ -118,12 +128,14 @@ impl Walk<'_> {
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
             outcome.errors.clear();
             outcome.texts.clear();
+            outcome.text_bytes = 0;
         }
         outcome
     }
 
     fn value(&self, node: &Node, value: &Value, path: &mut String, old: Option<Old<'_>>) -> Outcome {
         static NONE: Checks = Checks::NONE;
+        knarr_cel::interrupt::check();
         let checks = node.checks.as_deref().unwrap_or(&NONE);
         let mut out = Outcome::default();
         let typed = node.int_or_string || node.kind != Kind::Any;
@@ -146,7 +158,7 @@ impl Walk<'_> {
             Value::List(items) => {
                 let old_items = old.and_then(Old::items);
                 for (index, item) in items.iter().enumerate() {
-                    if let Some(inner) = &node.items {
+                    if let Some(inner) = node.items.as_ref().filter(|_| !out.is_full()) {
                         let end = path.len();
                         path.push_str(&format!("[{index}]"));
                         out.merge(self.ratcheted(
@@ -216,7 +228,11 @@ impl Walk<'_> {
     }
 
     fn enumeration(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
-        if checks.enumeration.is_empty() || checks.enumeration.iter().any(|one| equal(one, value)) {
+        let listed = match value {
+            Value::Str(text) => checks.enumerated_texts.contains(text),
+            _ => checks.enumeration.iter().any(|one| equal(one, value)),
+        };
+        if listed || checks.enumeration.is_empty() {
             return;
         }
         let shown = |one: &Value| one.as_str().map_or_else(|| one.to_string(), str::to_owned);
@@ -310,6 +326,9 @@ impl Walk<'_> {
         self.sizes(map.len(), (checks.min_properties, checks.max_properties), "properties", path, out);
         let end = path.len();
         for (name, inner) in map {
+            if out.is_full() {
+                return;
+            }
             let below = match (node.property(name), &node.additional) {
                 (Some(below), _) => {
                     if !path.is_empty() {
@@ -424,6 +443,7 @@ impl Checks {
         max_properties: None,
         min_properties: None,
         enumeration: Vec::new(),
+        enumerated_texts: BTreeSet::new(),
         required: Vec::new(),
         all_of: Vec::new(),
         any_of: Vec::new(),

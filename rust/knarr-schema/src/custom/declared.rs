@@ -1,5 +1,6 @@
 //! The types that the rules of a custom kind see: its schema as declarations for CEL.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use knarr_cel::schema::{Decl, Merge, Property};
@@ -53,11 +54,11 @@ fn fields(schema: &Value, object: bool) -> Decl {
     if object {
         add_meta(&mut properties);
     }
-    let required = list(schema, "required");
+    let required: BTreeSet<&str> = list(schema, "required").iter().filter_map(Value::as_str).collect();
     Decl::object(properties.iter().map(|(name, inner)| Property {
         name,
         decl: part(inner),
-        always: required.iter().any(|r| r.as_str() == Some(name)) && inner.get("default").is_none_or(Value::is_null),
+        always: required.contains(name.as_str()) && inner.get("default").is_none_or(Value::is_null),
     }))
 }
 

@@ -128,7 +128,7 @@ fn check_metadata(mut metadata: Value, path: &Path<'_>, errors: &mut Vec<FieldEr
         metadata.set_path(&["name"], "unnamed"); // an embedded object needs none
     }
     let namespaced = !metadata.str_at(&["namespace"]).is_empty();
-    let frame = Frame { value: &metadata, old: None, parent: None };
+    let frame = Frame::new(&metadata, None, None);
     let scope = Scope { value: &metadata, old: None, path, frame: &frame, groups: &NoGroups };
     Meta::Create { name: formats::path_segment, namespaced, finalizers: Finalizers::Any }.run(&scope, errors);
 }

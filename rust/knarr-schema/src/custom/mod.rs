@@ -23,6 +23,7 @@ pub mod prune;
 pub mod rules;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use knarr_value::types::{TypeId, TypeTable};
@@ -48,6 +49,7 @@ pub struct Version {
     form: Str,
     root: Node,
     rules: Option<Rules>,
+    expensive: bool,
 }
 
 /// The custom part of a compiled kind.
@@ -78,11 +80,13 @@ impl Custom {
     ) -> Result<Self, CompileError> {
         let schema = constant(&doc.schema);
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
+        let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
         let own = Arc::new(Version {
             name: Str::from(version),
             form: Str::from(format!("{version}@{:x}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
-            root: Node::build(&schema, true),
-            rules: Rules::build(&schema),
+            expensive: rules.is_some() || root.is_expensive(),
+            root,
+            rules,
         });
         let split = |path: &str| path.split('.').filter(|name| !name.is_empty()).map(Str::from).collect::<Vec<_>>();
         Ok(Self {
@@ -112,6 +116,11 @@ impl Custom {
 
     pub fn root(&self) -> &Node {
         &self.own.root
+    }
+
+    /// Whether even a small object can take long to write.
+    pub fn is_expensive(&self) -> bool {
+        self.own.expensive || self.stored().expensive
     }
 
     pub fn meta(&self) -> TypeId {
@@ -158,6 +167,10 @@ impl Custom {
         let mut value = Value::Map(map);
         let mut pruned = Vec::new();
         fit(&mut value, &self.own.root, &mut pruned);
+        if prune::growth(&value, &self.own.root) > prune::DEFAULT_BYTES_MAX {
+            let max = prune::DEFAULT_BYTES_MAX;
+            return Err(DecodeError::plain(format!("the schema's defaults would add more than {max} bytes")));
+        }
         pruned.sort();
         unknown.append(&mut pruned);
         prune::embedded(types, self.meta, &mut value, &self.own.root, &Path::ROOT, &mut unknown)?;
@@ -264,7 +277,7 @@ impl Custom {
     /// update has left as they were.
     pub fn warnings(&self, value: &Value, old: Option<&Value>) -> Vec<String> {
         const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
-        let before: Vec<&str> = old.into_iter().flat_map(crate::metadata::finalizers).collect();
+        let before: BTreeSet<&str> = old.into_iter().flat_map(crate::metadata::finalizers).collect();
         let mut added: Vec<&str> = crate::metadata::finalizers(value).filter(|name| !before.contains(name)).collect();
         added.sort_unstable();
         added.dedup();

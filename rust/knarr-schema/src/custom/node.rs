@@ -4,7 +4,7 @@
 //! exist, their defaults, how lists merge) and as validation; the schemas under `allOf`, `anyOf`, `oneOf` and `not` are
 //! nodes that only validate. Source: apiextensions-apiserver `pkg/apiserver/schema`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use knarr_value::{Pattern, Str, Value};
@@ -66,6 +66,8 @@ pub struct Node {
     pub embeds: bool,
     pub list: List,
     pub default: Option<Value>,
+    /// The size of the default as JSON, with the defaults within it.
+    pub default_bytes: usize,
     /// Sorted by name.
     pub properties: Vec<(Str, Node)>,
     pub additional: Additional,
@@ -90,6 +92,8 @@ pub struct Checks {
     pub max_properties: Option<i64>,
     pub min_properties: Option<i64>,
     pub enumeration: Vec<Value>,
+    /// The strings among them.
+    pub enumerated_texts: BTreeSet<Str>,
     pub required: Vec<Str>,
     pub all_of: Vec<Node>,
     pub any_of: Vec<Node>,
@@ -127,6 +131,18 @@ impl Node {
             (None, Additional::Allowed(_)) => Child::Untyped,
             (None, Additional::Unset) => Child::Unknown,
         }
+    }
+
+    /// Whether the work for a value depends on more than its size.
+    pub fn is_expensive(&self) -> bool {
+        let is_expensive = |checks: &Checks| {
+            checks.pattern.is_some()
+                || checks.not.is_some()
+                || checks.enumeration.len() + checks.required.len() > 32
+                || checks.all_of.len() + checks.any_of.len() + checks.one_of.len() > 2
+                || [&checks.all_of, &checks.any_of, &checks.one_of].into_iter().flatten().any(Node::is_expensive)
+        };
+        self.fills || self.checks.as_deref().is_some_and(is_expensive) || self.parts().any(Node::is_expensive)
     }
 
     /// The schemas of its parts.
@@ -192,12 +208,16 @@ impl Builder {
             additional,
             items: items.map(|items| Box::new(self.node(items, open))),
             checks: self.checks(schema),
+            default_bytes: 0,
             fills: false,
             embeds: false,
         };
         let fills = node.parts().any(|part| part.default.is_some() || part.fills);
         let embeds = node.parts().any(|part| part.embedded || part.embeds);
         (node.fills, node.embeds) = (fills, embeds);
+        if let Some(default) = &node.default {
+            node.default_bytes = knarr_value::json::to_vec(default).len() + super::prune::growth(default, &node);
+        }
         node
     }
 
@@ -254,6 +274,7 @@ impl Builder {
             max_properties: count("maxProperties"),
             min_properties: count("minProperties"),
             enumeration: schema.get("enum").and_then(Value::as_list).unwrap_or_default().to_vec(),
+            enumerated_texts: texts(schema.get("enum")).into_iter().collect(),
             required: texts(schema.get("required")),
             all_of,
             any_of,

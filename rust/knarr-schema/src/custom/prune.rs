@@ -86,12 +86,48 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
     }
 }
 
-/// Sets the defaults of missing fields, and of those that are null but may not be.
+/// The most that defaults may add to an object. Each item of a long list can get a large one.
+pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
+
+fn unset(value: Option<&Value>, node: &Node) -> bool {
+    value.is_none_or(|value| value.is_null() && !node.nullable)
+}
+
+/// The bytes that [`fill`] would add. It stops counting just above [`DEFAULT_BYTES_MAX`].
+pub fn growth(value: &Value, node: &Node) -> usize {
+    fn sum(mut parts: impl Iterator<Item = usize>) -> usize {
+        let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);
+        parts.try_fold(0, add).unwrap_or(DEFAULT_BYTES_MAX + 1)
+    }
+    let of = |inner: &Value, below| if unset(Some(inner), below) { below.default_bytes } else { growth(inner, below) };
+    match (value, &node.items) {
+        _ if !node.fills => 0,
+        (Value::Map(map), _) => {
+            let missing =
+                node.properties.iter().filter(|(name, below)| below.default.is_some() && !map.contains_key(name));
+            let present = map.iter().map(|(name, inner)| match node.child(name) {
+                Child::Known(below) => of(inner, below),
+                _ => 0,
+            });
+            sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
+        }
+        (Value::List(items), Some(below)) => sum(items.iter().map(|item| of(item, below))),
+        _ => 0,
+    }
+}
+
+/// Sets the defaults of missing fields, and of those that are null but may not be. Sets none if they are too large. Such
+/// an object is rejected when it is written, but it may have been stored before its schema got these defaults.
 pub fn fill(value: &mut Value, node: &Node) {
+    if growth(value, node) <= DEFAULT_BYTES_MAX {
+        fill_all(value, node);
+    }
+}
+
+fn fill_all(value: &mut Value, node: &Node) {
     if !node.fills {
         return;
     }
-    let unset = |value: Option<&Value>, node: &Node| value.is_none_or(|value| value.is_null() && !node.nullable);
     match value {
         Value::Map(map) => {
             for (name, below) in &node.properties {
@@ -110,7 +146,7 @@ pub fn fill(value: &mut Value, node: &Node) {
                 if inner.is_null() && !below.nullable {
                     *inner = below.default.clone().unwrap_or_default();
                 }
-                fill(inner, below);
+                fill_all(inner, below);
             }
         }
         Value::List(items) => {
@@ -119,7 +155,7 @@ pub fn fill(value: &mut Value, node: &Node) {
                 if item.is_null() && !below.nullable {
                     *item = below.default.clone().unwrap_or_default();
                 }
-                fill(item, below);
+                fill_all(item, below);
             }
         }
         _ => {}

@@ -4,12 +4,14 @@
 //! in objects, maps, and lists whose items have keys. What an object's rules may cost together is limited.
 //! Source: apiextensions-apiserver `pkg/apiserver/schema/cel/validation.go`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use knarr_cel::schema::{Decl, Kind, Merge};
 use knarr_cel::{Expression, Fault, Type, Val, Variable};
 use knarr_value::{Str, Value};
 
+use super::check::ERROR_BYTES_MAX;
 use super::counterparts::Counterparts;
 use super::declared::decl;
 use crate::error::{FieldError, Reason};
@@ -98,7 +100,7 @@ pub struct Rules {
     /// The schema's `type`, which errors show instead of the value.
     kind: Str,
     own: Vec<Rule>,
-    properties: Vec<(Str, Rules)>,
+    properties: BTreeMap<Str, Rules>,
     values: Option<Box<Rules>>,
     items: Option<Box<Rules>>,
 }
@@ -163,7 +165,7 @@ impl Rules {
 
     /// The errors of an object, and warnings: errors of parts that an update has not changed. old: the object before.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
-        let mut run = Run { budget: OBJECT_MAX, errors: Vec::new(), warnings: Vec::new() };
+        let mut run = Run { budget: OBJECT_MAX, ..Run::default() };
         let same = Same { current: old.map(|old| (value, old, &*self.decl)), parent: None };
         // Without a budget the rest is not checked; there is an error that says so.
         let _ = run.all(self, value, old, same, &Path::ROOT);
@@ -196,8 +198,10 @@ impl<'a> Same<'a> {
         if self.current.is_none() { self } else { Same { current, parent: self.current } }
     }
 
-    fn is_unchanged(self) -> bool {
-        self.current.or(self.parent).is_some_and(|(value, old, decl)| unchanged(value, old, decl))
+    /// known: the results so far, by the value's address. All items of a list without keys ask about the whole list.
+    fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
+        let pair = self.current.or(self.parent);
+        pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| unchanged(value, old, decl)))
     }
 }
 
@@ -233,8 +237,13 @@ fn child<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
 /// The budget is used up.
 struct Exhausted;
 
+#[derive(Default)]
 struct Run {
     budget: u64,
+    unchanged: BTreeMap<*const Value, bool>,
+    /// Of the messages of broken rules, in errors and in warnings.
+    error_bytes: usize,
+    warning_bytes: usize,
     errors: Vec<FieldError>,
     warnings: Vec<FieldError>,
 }
@@ -286,7 +295,7 @@ impl Run {
                     let same = if typical { Same { current: None, parent: None } } else { same.below(below) };
                     if let Some(inner) = &rules.values {
                         self.all(inner, value, old, same, &path.key(name))?;
-                    } else if let Some((_, inner)) = rules.properties.iter().find(|(known, _)| known == name) {
+                    } else if let Some(inner) = rules.properties.get(name) {
                         self.all(inner, value, old, same, &path.field(name))?;
                     }
                 }
@@ -307,8 +316,7 @@ impl Run {
     ) -> Result<(), Exhausted> {
         const OVERRUN: &str =
             "validation failed due to running out of cost budget, no further validation rules will be run";
-        let here = place(path, None);
-        let invalid = |detail: String| FieldError::invalid(here.as_str(), rules.kind.as_str(), detail);
+        let invalid = |detail: String| FieldError::invalid(place(path, None), rules.kind.as_str(), detail);
         if self.budget == 0 {
             self.errors.push(invalid(OVERRUN.to_owned()));
             return Err(Exhausted);
@@ -394,8 +402,16 @@ impl Run {
             },
             _ => for_reason(&rule.said.reason, &here, kind, default()),
         };
-        let forgiven = !rule.is_transition() && same.is_unchanged();
-        if forgiven { &mut self.warnings } else { &mut self.errors }.push(error);
+        if !rule.is_transition() && same.is_unchanged(&mut self.unchanged) {
+            self.warning_bytes += error.detail.len();
+            self.warnings.extend((self.warning_bytes <= ERROR_BYTES_MAX).then_some(error));
+        } else {
+            self.error_bytes += error.detail.len();
+            self.errors.push(error);
+        }
+        if self.error_bytes > ERROR_BYTES_MAX {
+            return Err(Exhausted);
+        }
         outcome
     }
 

@@ -22,6 +22,7 @@ pub fn json_patch(doc: Value, patch: &Value) -> Result<Value, PatchError> {
     let mut doc = doc;
     let mut copied = 0usize;
     for op in ops {
+        knarr_cel::interrupt::check();
         apply(&mut doc, op, &mut copied).map_err(PatchError::Unprocessable)?;
     }
     Ok(doc)
@@ -298,7 +299,9 @@ fn remove(parent: &mut Value, key: &str) -> Result<Value, Fault> {
             let index = existing_index(items.len(), key)?;
             Ok(items.remove(index))
         }
-        Value::Map(map) => map.remove(key).ok_or_else(|| format!("Unable to remove nonexistent key: {key}: {MISSING}")),
+        Value::Map(map) => {
+            map.remove_unordered(key).ok_or_else(|| format!("Unable to remove nonexistent key: {key}: {MISSING}"))
+        }
         _ => Err(format!("Unable to remove nonexistent key: {key}: {MISSING}")),
     }
 }

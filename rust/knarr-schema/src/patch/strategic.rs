@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_value::{Field, Map, Shape, Type, TypeId, TypeTable, Value, json};
+use knarr_value::{Field, Map, Shape, Str, Type, TypeId, TypeTable, Value, json};
 
 use super::PatchError;
 use super::merge::remove_nulled;
@@ -15,6 +15,9 @@ const DIRECTIVE: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_FROM: &str = "$deleteFromPrimitiveList";
 const SET_ORDER: &str = "$setElementOrder";
+
+/// How often a patch may merge lists or maps into the same item of a list. Each time takes as long as the item is large.
+const MERGES_PER_ITEM_MAX: usize = 100;
 
 const BAD_PRIMITIVE_LIST: &str = "invalid patch format of primitive list";
 const BAD_RETAIN_KEYS: &str = "invalid patch format of retainKeys";
@@ -151,6 +154,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
     retain_keys(&mut original, &mut patch)?;
     set_element_order(schema, &mut original, &mut patch)?;
     remove_nulled(&mut original, &patch);
+    let mut removed = BTreeSet::new();
     for (key, change) in patch {
         let (key, deletes) = match key.strip_prefix(DELETE_FROM) {
             Some(rest) => match rest.strip_prefix('/') {
@@ -160,7 +164,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
             None => (key, false),
         };
         if change.is_null() {
-            original.remove(&key);
+            put(&mut original, key, None, &mut removed);
             continue;
         }
         let same_type = original.get(&key).is_some_and(|have| go_name(have) == go_name(&change));
@@ -168,7 +172,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
             if !deletes {
                 let mut change = change;
                 discard_nulls(&mut change);
-                put_without_directives(&mut original, &key, change);
+                put(&mut original, key, remove_directives(change), &mut removed);
             }
             continue;
         }
@@ -189,8 +193,11 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
                 let Value::List(have) = slot.take() else { return internal(BAD_PRIMITIVE_LIST) };
                 *slot = Value::List(merge_list_by(element, field, have, change, deletes)?);
             }
-            other => put_without_directives(&mut original, &key, other),
+            other => put(&mut original, key, Some(other), &mut removed),
         }
+    }
+    if !removed.is_empty() {
+        original.retain(|key, value| !(value.is_null() && removed.contains(key)));
     }
     Ok(original)
 }
@@ -203,15 +210,12 @@ fn bad_patch_type<T>(directive: &Value, map: &Map) -> Done<T> {
     internal(format!("unknown patch type: {shown} in map: {}", go_map(map)))
 }
 
-fn put_without_directives(original: &mut Map, key: &str, value: Value) {
-    match remove_directives(value) {
-        Some(value) => {
-            original.insert(key, value);
-        }
-        None => {
-            original.remove(key);
-        }
+/// Sets a key, or makes it null and adds it to `removed`. Removing keys one by one would take quadratic time.
+fn put(original: &mut Map, key: Str, value: Option<Value>, removed: &mut BTreeSet<Str>) {
+    if value.is_none() {
+        removed.insert(key.clone());
     }
+    original.insert(key, value.unwrap_or_default());
 }
 
 /// `None`: the value itself is a directive and is not kept.
@@ -368,10 +372,17 @@ fn merge_list(
     let (original, patch) = special_elements(original, patch, by)?;
     let mut merged = original.clone();
     let mut places = Places::of(&merged, Some(by));
+    let mut merges: BTreeMap<usize, usize> = BTreeMap::new();
     for item in patch.iter() {
         let found = places.find(keyed(item, by)?)?;
         match (found, item) {
             (Some(at), Value::Map(change)) => {
+                let count = merges.entry(at).or_default();
+                *count += usize::from(change.values().any(|value| matches!(value, Value::Map(_) | Value::List(_))));
+                if *count > MERGES_PER_ITEM_MAX {
+                    let message = format!("the patch has more than {MERGES_PER_ITEM_MAX} items with the same {by}");
+                    return Err(PatchError::Unprocessable(message));
+                }
                 let Value::Map(have) = merged[at].take() else { return internal(LIST_OF_LISTS) };
                 merged[at] = Value::Map(merge_map(schema, have, change.clone())?);
             }

@@ -19,6 +19,15 @@ fn check_json(doc: &str, patch: &str, expected: Result<&str, &str>) {
 }
 
 #[test]
+fn a_json_patch_removes_any_keys_of_a_large_map() {
+    let map = |keys: &mut dyn Iterator<Item = i64>| Value::Map(keys.map(|n| (n.to_string(), Value::Int(n))).collect());
+    let remove = |key: i64| knarr_value::value!({"op": "remove", "path": (format!("/{key}"))});
+    let removed = [39, 0, 38, 7, 37];
+    let patched = super::json_patch(map(&mut (0..40)), &Value::List(removed.map(remove).into())).expect("they exist");
+    assert_eq!(map(&mut (0..40).filter(|key| !removed.contains(key))), patched);
+}
+
+#[test]
 fn json_patch_as_the_library_does_it() {
     let doc = r#"{"a":[1,2,3],"o":{"x":null,"~/":1}}"#;
     check_json(doc, r#"[{"op":"add","path":"/a/1","value":9}]"#, Ok(r#"{"a":[1,9,2,3],"o":{"x":null,"~/":1}}"#));

@@ -28,7 +28,7 @@ impl Altered {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let mut value = scope.value.clone();
         self.steps.iter().for_each(|step| step.run(&mut value, scope.old));
-        let frame = Frame { value: &value, old: scope.old, parent: scope.frame.parent };
+        let frame = Frame::new(&value, scope.old, scope.frame.parent);
         Scope { value: &value, frame: &frame, ..*scope }.run(&self.then, errors);
     }
 }

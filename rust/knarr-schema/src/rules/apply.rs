@@ -19,7 +19,7 @@ impl Apply {
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-        let frame = Frame { value: scope.value, old: scope.old, parent: Some(scope.frame) };
+        let frame = Frame::new(scope.value, scope.old, Some(scope.frame));
         let inner = Scope { frame: &frame, ..*scope };
         scope.groups.apply(self.0, &inner, errors);
     }

@@ -1,7 +1,6 @@
 //! `eachNew`: applies rules to the items of a list that are not in the old list, such as new finalizers of an object
 //! that is being deleted, or new tolerations.
 
-use super::immutable::same;
 use super::{Builder, Node, Scope};
 use crate::error::{CompileError, FieldError};
 use serde_json::Value as Json;
@@ -22,8 +21,10 @@ impl EachNew {
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let known = scope.old.and_then(|old| old.as_list()).unwrap_or(&[]);
+        // Decoded fields are in the type's order, so equal items have equal texts.
+        let texts: std::collections::BTreeSet<_> = known.iter().map(knarr_value::json::to_vec).collect();
         for (index, value) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
-            if known.iter().any(|old| same(old, value)) {
+            if !known.is_empty() && texts.contains(&knarr_value::json::to_vec(value)) {
                 continue;
             }
             let path = scope.path.index(index);

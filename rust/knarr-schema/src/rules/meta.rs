@@ -209,13 +209,14 @@ fn standard(list: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
 fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = |name: &str| scope.old.and_then(|old| old.get(name)).unwrap_or(&NULL);
     if !old("deletionTimestamp").is_null() {
-        let known = old("finalizers").as_list().unwrap_or(&[]);
+        let known: std::collections::BTreeSet<_> =
+            old("finalizers").as_list().unwrap_or(&[]).iter().map(Value::as_str).collect();
         let mut new: Vec<String> = scope
             .get("finalizers")
             .as_list()
             .unwrap_or(&[])
             .iter()
-            .filter(|f| !known.contains(f))
+            .filter(|f| !known.contains(&f.as_str()))
             .map(|f| quote(f.as_str().unwrap_or("")))
             .collect();
         new.sort();

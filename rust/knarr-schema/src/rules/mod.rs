@@ -213,7 +213,7 @@ impl Rules {
 /// Applies nodes to the root of an object. Duplicate errors are dropped, as in Kubernetes.
 pub fn run(nodes: &[Node], groups: &Groups, value: &Value, old: Option<&Value>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    let frame = Frame { value, old, parent: None };
+    let frame = Frame::new(value, old, None);
     let scope = Scope { value, old, path: &Path::ROOT, frame: &frame, groups };
     scope.run(nodes, &mut errors);
     if errors.len() > 1 {

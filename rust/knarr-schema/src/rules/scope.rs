@@ -2,7 +2,9 @@
 
 use crate::error::FieldError;
 use crate::path::Path;
-use knarr_value::Value;
+use knarr_value::{Str, Value};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// The value of absent fields.
 pub static NULL: Value = Value::Null;
@@ -25,6 +27,24 @@ pub struct Frame<'a> {
     pub value: &'a Value,
     pub old: Option<&'a Value>,
     pub parent: Option<&'a Frame<'a>>,
+    /// For each long list that was searched, the positions of its items by name.
+    names: RefCell<BTreeMap<&'static [&'static str], BTreeMap<Str, usize>>>,
+}
+
+impl<'a> Frame<'a> {
+    pub fn new(value: &'a Value, old: Option<&'a Value>, parent: Option<&'a Frame<'a>>) -> Self {
+        Self { value, old, parent, names: RefCell::default() }
+    }
+
+    /// The last item with this name in a list below the root. Each of thousands of containers may look for its volume.
+    pub fn named(&self, list: &'static [&'static str], name: &str) -> Option<&'a Value> {
+        let items = self.value.path(list)?.as_list()?;
+        if items.len() <= 16 {
+            return items.iter().rfind(|item| item.str_at(&["name"]) == name);
+        }
+        let index = || items.iter().enumerate().map(|(at, item)| (item.str_at(&["name"]).into(), at)).collect();
+        self.names.borrow_mut().entry(list).or_insert_with(index).get(name).map(|at| &items[*at])
+    }
 }
 
 impl<'a> Scope<'a> {
