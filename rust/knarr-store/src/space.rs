@@ -115,8 +115,8 @@ impl Space {
         self.index.get(key)?.live()
     }
 
-    /// Visits the keys from `from` on as of `at`, and checks at most `keys_max` chains. Returns the key to continue
-    /// from; None at the end, or if `visit` ended it.
+    /// Visits the keys from `from` on as of `at`, and checks at most `keys_max` chains; a large record counts as
+    /// several. Returns the key to continue from; None at the end, or if `visit` ended it.
     pub fn visit(
         &self,
         from: &[u8],
@@ -126,15 +126,15 @@ impl Space {
         visit: &mut Visit<'_>,
     ) -> Option<Bytes> {
         let newest = at == self.revision;
-        for (seen, (key, chain)) in self.index.range::<[u8], _>(bounds(from, to)?).enumerate() {
-            if seen == keys_max {
+        let mut seen = 0;
+        for (key, chain) in self.index.range::<[u8], _>(bounds(from, to)?) {
+            if seen >= keys_max {
                 return Some(key.clone());
             }
-            let goes_on = if newest {
-                chain.live().is_none_or(|record| visit(key, record))
-            } else {
-                chain.at(at).is_none_or(|record| visit(key, &record))
-            };
+            let past = if newest { None } else { chain.at(at) };
+            let record = if newest { chain.live() } else { past.as_ref() };
+            seen += 1 + record.map_or(0, |record| record.value.len() / (8 << 10));
+            let goes_on = record.is_none_or(|record| visit(key, record));
             if !goes_on {
                 return None;
             }

@@ -18,6 +18,7 @@ use knarr_value::stored::StoredRef;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
 use crate::event::{Entry, Kind};
+use crate::labels::StoredLabels;
 use crate::recent::Recent;
 use crate::wheel::Place;
 
@@ -42,23 +43,38 @@ impl Selection {
         )
     }
 
-    fn selects_by_content(&self) -> bool {
-        !self.labels.is_everything() || !self.fields.is_everything()
-    }
-
-    /// Whether an object is selected. `key` is its namespace and name, `record` its stored form.
-    pub fn matches(&self, key: Key<'_>, record: &Record) -> bool {
+    /// Whether an object is selected. `key` is its namespace and name, `object` its stored form, if that is readable.
+    pub fn matches(&self, key: Key<'_>, object: Option<&StoredLabels<'_>>) -> bool {
         if self.namespace.as_deref().is_some_and(|namespace| namespace != key.namespace)
             || self.name.as_deref().is_some_and(|name| name != key.name)
         {
             return false;
         }
-        if !self.selects_by_content() {
+        if self.labels.is_everything() && self.fields.is_everything() {
             return true;
         }
-        // An unreadable record matches no selection. The store checks records when it loads them.
-        let Ok(stored) = knarr_value::stored::decode(&record.value) else { return false };
-        self.labels.matches(&stored) && self.fields.matches(|field| Some(field_of(&stored, key, field)))
+        let Some(object) = object else { return false };
+        self.labels.matches(object) && self.fields.matches(|field| Some(field_of(&object.stored, key, field)))
+    }
+}
+
+/// The new and the previous state of an object, each decoded once for all selections. None: it does not exist.
+pub(crate) struct States<'a>([Option<Option<StoredLabels<'a>>>; 2]);
+
+impl<'a> States<'a> {
+    pub fn new(new: Option<&'a Record>, old: Option<&'a Record>) -> Self {
+        Self([new, old].map(|state| state.map(StoredLabels::of)))
+    }
+
+    /// The effect of the change on a selection; `None` if it has none.
+    pub fn transition(&self, key: Key<'_>, selection: &Selection) -> Option<Kind> {
+        let selected = |state: &Option<Option<_>>| state.as_ref().is_some_and(|it| selection.matches(key, it.as_ref()));
+        match self.0.each_ref().map(selected) {
+            [true, false] => Some(Kind::Added),
+            [true, true] => Some(Kind::Modified),
+            [false, true] => Some(Kind::Deleted),
+            [false, false] => None,
+        }
     }
 }
 
@@ -184,7 +200,9 @@ impl Class {
         match &self.home {
             Home::Name(name) => key.name == name,
             Home::Field(field, value) => entry.has(indexed, *field, value),
-            Home::All | Home::Namespace(_) | Home::Label(..) => true,
+            Home::All | Home::Namespace(_) | Home::Label(..) => {
+                self.selection.namespace.as_deref().is_none_or(|namespace| namespace == key.namespace)
+            }
         }
     }
 

@@ -108,6 +108,17 @@ impl Entry {
         values[field].iter().any(|known| known == value)
     }
 
+    /// The size of the object, in the larger of its states.
+    pub fn object_bytes(&self) -> usize {
+        self.record.iter().chain(&self.previous).map(|record| record.value.len()).max().unwrap_or(0)
+    }
+
+    /// The frame of this change for one encoding, if it has been created.
+    pub fn encoded(&self, kind: Kind, encoding: EncodingId) -> Option<Bytes> {
+        let mut frames = std::iter::successors(self.frames.get(), |frame| frame.next.get());
+        frames.find(|frame| frame.encoding == encoding && frame.kind == kind).map(|frame| frame.bytes.clone())
+    }
+
     /// The frame of this change for one encoding, created when it is first needed. converted: the object in the form of the
     /// encoding, if that is not its stored form.
     pub fn frame(&self, kind: Kind, encoding: EncodingId, encoder: &Encoder, converted: Option<&Arc<Record>>) -> Bytes {

@@ -424,30 +424,12 @@ impl Resource {
         let (new, old) = (change.record.as_deref(), change.previous.as_deref());
         classes.candidates(change.revision, key, [new, old], candidates, recent);
         recent.clean(ring.floor());
+        let states = crate::class::States::new(new, old);
         for id in candidates.iter() {
             let class = classes.get_mut(*id);
-            if let Some(kind) = class.selection.transition(key, new, old) {
+            if let Some(kind) = states.transition(key, &class.selection) {
                 class.push(position, ring.first(), kind, wake);
             }
-        }
-    }
-}
-
-impl crate::class::Selection {
-    /// The effect of a change on this selection; `None` if it has none.
-    pub fn transition(
-        &self,
-        key: Key<'_>,
-        new: Option<&knarr_store::Record>,
-        old: Option<&knarr_store::Record>,
-    ) -> Option<Kind> {
-        let is = new.is_some_and(|record| self.matches(key, record));
-        let was = old.is_some_and(|record| self.matches(key, record));
-        match (was, is) {
-            (false, true) => Some(Kind::Added),
-            (true, true) => Some(Kind::Modified),
-            (true, false) => Some(Kind::Deleted),
-            (false, false) => None,
         }
     }
 }

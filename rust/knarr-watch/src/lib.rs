@@ -18,9 +18,11 @@
 
 mod class;
 mod convert;
+mod encoding;
 mod event;
 mod hub;
 mod index;
+mod labels;
 mod recent;
 mod ring;
 mod wakes;
@@ -28,6 +30,8 @@ mod watcher;
 mod wheel;
 
 pub use convert::{Change, Convert, Converted, Shown};
+pub use encoding::{EncodeJob, Worker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};
 pub use hub::{Hub, Limits, ResourceId};
+pub use labels::StoredLabels;
 pub use watcher::{Initial, WatchItem, WatchSpec, Watcher, owner};

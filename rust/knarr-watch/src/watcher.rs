@@ -12,12 +12,14 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use knarr_base::Revision;
+use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_store::{KeySpace, Record, StoreError};
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::class::{Key, Selection, Slot};
+use crate::class::{Key, Selection, Slot, States};
 use crate::convert::{Convert, Converting, Shown};
-use crate::event::{EncodingId, Entry, HubEvent, Kind};
+use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
+use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::hub::{Resource, ResourceId, Shared, State};
 
 /// Number of events read from the ring under one lock.
@@ -29,6 +31,9 @@ const NARROW_HISTORY_MAX: u64 = 10_000;
 
 /// The assumed size of one object: a pod with one or two containers.
 const INITIAL_OBJECT_BYTES: usize = 2 << 10;
+
+/// Bytes of initial objects that a worker encodes in one job.
+const JOB_BYTES: usize = 128 << 10;
 
 /// The initial objects of a watch, read at `WatchSpec::from`.
 #[derive(Debug)]
@@ -114,6 +119,8 @@ pub struct Watcher {
     /// Read from the ring, in reverse order; empty (and unallocated) when idle.
     pending: Vec<(Arc<Entry>, Kind)>,
     converting: Option<Box<Converting>>,
+    worker: Option<Worker>,
+    job: Option<Box<Encoding>>,
 }
 
 impl Watcher {
@@ -155,6 +162,8 @@ impl Watcher {
             backlog: None,
             pending: Vec::new(),
             converting: None,
+            worker: None,
+            job: None,
         };
         if !forgotten {
             watcher.lost = watcher.resume().err();
@@ -165,6 +174,11 @@ impl Watcher {
     /// Converts each change before it is encoded. The initial objects are converted already.
     pub fn convert_by(&mut self, by: Arc<dyn Convert>) {
         self.converting = Some(Box::new(Converting::new(by)));
+    }
+
+    /// Lets a worker encode large objects, and the initial objects unless they are few.
+    pub fn encode_by(&mut self, worker: Worker) {
+        self.worker = Some(worker);
     }
 
     /// The revision up to which everything was delivered.
@@ -183,6 +197,16 @@ impl Watcher {
         loop {
             if self.ended {
                 return Poll::Ready(None);
+            }
+            if let Some(job) = &mut self.job {
+                match ready!(job.poll(cx)) {
+                    Ok(Some(frame)) => return Poll::Ready(Some(WatchItem::Frame(frame))),
+                    Ok(None) => self.job = None,
+                    Err(Failed) => {
+                        self.ended = true;
+                        continue;
+                    }
+                }
             }
             if let Some(oldest) = self.lost {
                 self.ended = true;
@@ -203,10 +227,16 @@ impl Watcher {
                 }
             }
             if let Some((entry, kind)) = self.pop() {
-                return Poll::Ready(Some(self.frame(&entry, kind, converted)));
+                match self.frame(entry, kind, converted) {
+                    Some(frame) => return Poll::Ready(Some(WatchItem::Frame(frame))),
+                    None => continue,
+                }
             }
-            if let Some(item) = self.next_initial() {
-                return Poll::Ready(Some(item));
+            if self.initial.is_some() {
+                match self.next_initial() {
+                    Some(item) => return Poll::Ready(Some(item)),
+                    None => continue,
+                }
             }
             match self.take(cx) {
                 Taken::Some => {}
@@ -238,13 +268,24 @@ impl Watcher {
         self.first_encoding.take().unwrap_or(self.encoding)
     }
 
-    fn frame(&mut self, entry: &Entry, kind: Kind, converted: Option<Shown>) -> WatchItem {
+    /// None: a job creates the frame.
+    fn frame(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<Shown>) -> Option<Bytes> {
         let encoding = self.encoding_now();
-        let encoder = self.resource.encoder(encoding);
-        WatchItem::Frame(match &converted {
-            Some((kind, object)) => entry.frame(*kind, encoding, &encoder, Some(object)),
-            None => entry.frame(kind, encoding, &encoder, None),
-        })
+        let (kind, object) = converted.map_or((kind, None), |(kind, object)| (kind, Some(object)));
+        if let Some(frame) = entry.encoded(kind, encoding) {
+            return Some(frame);
+        }
+        let (encoder, bytes) = (self.resource.encoder(encoding), entry.object_bytes());
+        let encode = move || entry.frame(kind, encoding, &encoder, object.as_ref());
+        if self.worker.is_none() || bytes <= INLINE_BYTES_MAX {
+            return Some(encode());
+        }
+        self.start_job(Box::new(move || vec![encode()]));
+        None
+    }
+
+    fn start_job(&mut self, job: EncodeJob) {
+        self.job = self.worker.as_ref().map(|worker| Box::new(Encoding::Running(worker(job))));
     }
 
     fn control(&mut self, kind: Kind, revision: Revision) -> WatchItem {
@@ -264,20 +305,27 @@ impl Watcher {
         WatchItem::End(self.resource.encoder(self.encoding)(&event))
     }
 
+    /// None: a job was started, or there are no more.
     fn next_initial(&mut self) -> Option<WatchItem> {
         let initial = self.initial.as_deref_mut()?;
         let from = self.last;
+        let (mut count, mut bytes) = (0, 0);
+        for (_, record) in initial.objects.as_slice().iter().take_while(|_| self.worker.is_some()) {
+            (count, bytes) = (count + 1, bytes + record.value.len());
+            if bytes >= JOB_BYTES {
+                break;
+            }
+        }
+        if bytes > INLINE_BYTES_MAX {
+            let objects: Vec<_> = initial.objects.by_ref().take(count).collect();
+            let encoders = [self.encoding_now(), self.encoding].map(|encoding| self.resource.encoder(encoding));
+            let encode = move |(at, (key, record)): (usize, _)| added(&encoders[at.min(1)], key, record);
+            self.start_job(Box::new(move || objects.into_iter().enumerate().map(encode).collect()));
+            return None;
+        }
         if let Some((key, record)) = initial.objects.next() {
             let encoding = self.encoding_now();
-            let event = HubEvent {
-                kind: Kind::Added,
-                key: &key,
-                record: Some(&record),
-                previous: None,
-                revision: record.mod_revision,
-                oldest: Revision(0),
-            };
-            return Some(WatchItem::Frame(self.resource.encoder(encoding)(&event)));
+            return Some(WatchItem::Frame(added(&self.resource.encoder(encoding), key, record)));
         }
         let bookmark = initial.bookmark;
         self.initial = None;
@@ -398,34 +446,35 @@ impl Watcher {
                 self.backlog = None;
                 return Ok(());
             }
-            if let Some(since) = ring.since(from) {
-                let mut skip = if history.is_none() { self.last_count } else { 0 };
-                let mut positions = VecDeque::new();
-                for (position, entry) in since {
-                    let key = Key::parse(&entry.key[resource.prefix.len()..]);
-                    if !class.may_select(&indexed, key, entry) {
-                        continue;
-                    }
-                    let kind = class.selection.transition(key, entry.record.as_deref(), entry.previous.as_deref());
-                    let Some(kind) = kind else { continue };
-                    if skip > 0 && entry.revision == self.last {
-                        skip -= 1;
-                        continue;
-                    }
-                    positions.push_back((position, kind));
-                }
+            let prefix = resource.prefix.len();
+            let candidates: Option<Vec<_>> = ring.since(from).map(|since| {
+                let found =
+                    since.filter(|(_, entry)| class.may_select(&indexed, Key::parse(&entry.key[prefix..]), entry));
+                found.map(|(position, entry)| (position, Arc::clone(entry))).collect()
+            });
+            if let Some(candidates) = candidates {
                 let end = class.end();
                 class.advance(self.position, end);
                 self.position = end;
-                self.backlog = match history {
-                    Some(mut entries) => {
-                        entries.extend(
-                            positions
-                                .into_iter()
-                                .filter_map(|(position, kind)| ring.get(position).map(|e| (Arc::clone(e), kind))),
-                        );
-                        (!entries.is_empty()).then(|| Box::new(Backlog::History(entries)))
+                // Selectors can take long, and every write waits for this lock.
+                let selection = class.selection.clone();
+                drop(state);
+                let mut skip = if history.is_none() { self.last_count } else { 0 };
+                let mut positions = VecDeque::new();
+                for (position, entry) in candidates {
+                    let kind = States::new(entry.record.as_deref(), entry.previous.as_deref())
+                        .transition(Key::parse(&entry.key[prefix..]), &selection);
+                    let Some(kind) = kind else { continue };
+                    if skip > 0 && entry.revision == self.last {
+                        skip -= 1;
+                    } else if let Some(entries) = &mut history {
+                        entries.push_back((entry, kind));
+                    } else {
+                        positions.push_back((position, kind));
                     }
+                }
+                self.backlog = match history {
+                    Some(entries) => (!entries.is_empty()).then(|| Box::new(Backlog::History(entries))),
                     None => (!positions.is_empty()).then(|| Box::new(Backlog::Ring(positions))),
                 };
                 return Ok(());
@@ -466,9 +515,8 @@ impl Watcher {
                 continue;
             }
             let key = Key::parse(&change.key[prefix.len()..]);
-            let Some(kind) = selection.transition(key, change.record.as_deref(), change.previous.as_deref()) else {
-                continue;
-            };
+            let kind = States::new(change.record.as_deref(), change.previous.as_deref()).transition(key, selection);
+            let Some(kind) = kind else { continue };
             if change.revision == self.last && skip > 0 {
                 skip -= 1;
                 continue;
@@ -478,6 +526,12 @@ impl Watcher {
         }
         Ok((entries, newest.max(self.last)))
     }
+}
+
+/// The frame of an initial object.
+fn added(encoder: &Encoder, key: Bytes, record: Arc<Record>) -> Bytes {
+    let (revision, record) = (record.mod_revision, Some(&record));
+    encoder(&HubEvent { kind: Kind::Added, key: &key, record, previous: None, revision, oldest: Revision(0) })
 }
 
 enum Taken {

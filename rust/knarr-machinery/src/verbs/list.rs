@@ -6,7 +6,8 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_schema::FieldError;
 use knarr_store::{KeySpace, Record, StoreError};
-use knarr_value::{FieldSelector, LabelSelector, stored};
+use knarr_value::{FieldSelector, LabelSelector};
+use knarr_watch::StoredLabels;
 
 use crate::encode::answer;
 use crate::encode::object::ListMeta;
@@ -94,18 +95,24 @@ impl Selection {
         self.labels.is_everything() && self.fields.is_everything()
     }
 
+    /// Whether comparing one object takes too long to do it under the store's lock.
+    fn is_long(&self) -> bool {
+        let labels = self.labels.requirements().iter().map(|term| term.values.len().max(1));
+        labels.sum::<usize>() + self.fields.terms().len() > 64
+    }
+
     pub fn matches(&self, entry: &KindEntry, key: &[u8], record: &Record) -> bool {
         if self.selects_all() {
             return true;
         }
-        let Ok(stored) = stored::decode(&record.value) else { return false };
+        let Some(object) = StoredLabels::of(record) else { return false };
         let (namespace, name) = entry.split_key(key);
-        self.labels.matches(&stored)
+        self.labels.matches(&object)
             && self.fields.matches(|field| {
                 Some(match field {
                     "metadata.name" => name.into(),
                     "metadata.namespace" => namespace.into(),
-                    field => stored.selectable(field),
+                    field => object.stored.selectable(field),
                 })
             })
     }
@@ -324,23 +331,37 @@ fn read(
     }
     let all = selection.selects_all();
     let (mut taken, mut more, mut last, mut failed) = (0, false, None, Ok(()));
-    let revision = store
-        .visit(KeySpace::Cluster, &plan.from, &plan.to, plan.at, &mut |key, record| {
-            if plan.limit > 0 && taken == plan.limit {
-                more = true;
-                return false;
+    let mut select = |key: &Bytes, record: &Arc<Record>| {
+        if plan.limit > 0 && taken == plan.limit {
+            more = true;
+            return false;
+        }
+        if !all && !selection.matches(entry, key, record) {
+            return true;
+        }
+        taken += 1;
+        if taken == plan.limit {
+            last = Some(key.clone());
+        }
+        failed = take(key, record);
+        failed.is_ok()
+    };
+    let visited = if selection.is_long() {
+        let mut records = Vec::new();
+        let visited = store.visit(KeySpace::Cluster, &plan.from, &plan.to, plan.at, &mut |key, record| {
+            records.push((key.clone(), Arc::clone(record)));
+            true
+        });
+        for (key, record) in &records {
+            if !select(key, record) {
+                break;
             }
-            if !all && !selection.matches(entry, key, record) {
-                return true;
-            }
-            taken += 1;
-            if taken == plan.limit {
-                last = Some(key.clone());
-            }
-            failed = take(key, record);
-            failed.is_ok()
-        })
-        .map_err(|error| read_status(machinery, entry, plan, &error))?;
+        }
+        visited
+    } else {
+        store.visit(KeySpace::Cluster, &plan.from, &plan.to, plan.at, &mut select)
+    };
+    let revision = visited.map_err(|error| read_status(machinery, entry, plan, &error))?;
     failed?;
     let mut meta = ListMeta { revision, ..ListMeta::default() };
     if let (true, Some(last)) = (more, last) {

@@ -1,0 +1,34 @@
+//! Encodes large events outside the thread that polls the watcher, which also serves other connections.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use knarr_base::BoxFuture;
+
+/// Encodes some events, and returns their frames.
+pub type EncodeJob = Box<dyn FnOnce() -> Vec<Bytes> + Send>;
+
+/// Runs a job on another thread. None: it failed, and the watch ends.
+pub type Worker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
+
+/// A job in progress, and then its frames.
+pub(crate) enum Encoding {
+    Running(BoxFuture<Option<Vec<Bytes>>>),
+    Done(std::vec::IntoIter<Bytes>),
+}
+
+/// The job's frames are lost.
+pub(crate) struct Failed;
+
+impl Encoding {
+    /// The next frame; None after the last one.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failed>> {
+        loop {
+            match self {
+                Self::Running(job) => *self = Self::Done(ready!(job.as_mut().poll(cx)).ok_or(Failed)?.into_iter()),
+                Self::Done(frames) => return Poll::Ready(Ok(frames.next())),
+            }
+        }
+    }
+}

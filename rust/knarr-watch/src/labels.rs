@@ -1,0 +1,35 @@
+//! The labels of a stored object, for comparing them with many selectors or terms.
+
+use std::cell::OnceCell;
+
+use hashbrown::HashMap;
+use knarr_value::selector::Labels;
+use knarr_value::stored::StoredRef;
+
+/// So many labels are searched one by one. An object with more gets an index.
+const SEARCHED_MAX: usize = 16;
+
+pub struct StoredLabels<'a> {
+    pub stored: StoredRef<'a>,
+    index: OnceCell<HashMap<&'a str, &'a str>>,
+}
+
+impl<'a> StoredLabels<'a> {
+    /// None for an unreadable record. The store checks records when it loads them.
+    pub fn of(record: &'a knarr_store::Record) -> Option<Self> {
+        Some(Self { stored: knarr_value::stored::decode(&record.value).ok()?, index: OnceCell::new() })
+    }
+}
+
+impl Labels for StoredLabels<'_> {
+    fn label(&self, key: &str) -> Option<&str> {
+        if self.index.get().is_none() {
+            let mut labels = self.stored.labels();
+            if let Some((_, value)) = labels.by_ref().take(SEARCHED_MAX).find(|(known, _)| *known == key) {
+                return Some(value);
+            }
+            labels.next()?;
+        }
+        self.index.get_or_init(|| self.stored.labels().collect()).get(key).copied()
+    }
+}
