@@ -35,6 +35,10 @@ impl Conditions {
         Self { all: list.map(compile).collect(), none: Variables::default() }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     /// Whether all conditions are true for a request. equivalent: the version in which the webhook wants the object.
     ///
     /// Errors: none is false, but some cannot be evaluated. With `failurePolicy: Ignore`, that counts as no match.

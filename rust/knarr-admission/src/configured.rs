@@ -35,6 +35,13 @@ impl Configured {
         self.mutating.is_empty() && self.validating.is_empty() && self.policies.is_empty()
     }
 
+    /// Whether expressions may be evaluated for requests for a resource.
+    pub fn evaluates(&self, group: &str, plural: &str) -> bool {
+        let mut webhooks = self.mutating.iter().chain(&self.validating);
+        webhooks.any(|webhook| webhook.has_conditions() && webhook.concerns(group, plural))
+            || self.policies.concerns(group, plural)
+    }
+
     /// Whether anything may apply to requests for a resource.
     pub fn concerns(&self, group: &str, plural: &str) -> bool {
         let mut webhooks = self.mutating.iter().chain(&self.validating);

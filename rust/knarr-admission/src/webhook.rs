@@ -113,6 +113,10 @@ impl Webhook {
         self.matching.concerns(group, plural)
     }
 
+    pub fn has_conditions(&self) -> bool {
+        !self.conditions.is_empty()
+    }
+
     /// The version in which it wants the request's object; None if it is not asked.
     pub fn wants(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Option<Equivalent>, Refused> {
         let found = self.matching.matches(request, cluster).map_err(|unclear| match unclear {

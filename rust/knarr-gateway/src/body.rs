@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
 use knarr_watch::{WatchItem, Watcher};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
+use crate::clients::StreamGuard;
 use crate::gathering::Company;
 use crate::shares::Reservation;
 
@@ -69,6 +71,29 @@ impl ReplyBody {
         match self {
             Self::Watch(watch) => watch.watcher.initial_bytes(),
             _ => self.len().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0),
+        }
+    }
+
+    /// Holds the guard until a stream has ended. Other bodies drop it.
+    pub(crate) fn keep(&mut self, guard: StreamGuard) {
+        match self {
+            Self::Empty | Self::One(_) | Self::Many(_) => {}
+            Self::Watch(watch) => {
+                watch.guard.usage = watch.guard.usage.take().or(guard.usage);
+                watch.guard.busy = watch.guard.busy.take().or(guard.busy);
+            }
+            Self::Held(held) => {
+                if let Some(load) = held.load.lock().as_mut() {
+                    load.body.keep(guard);
+                }
+            }
+            Self::Stream(_) => {
+                let stream = std::mem::replace(self, Self::Empty);
+                *self = Self::Stream(Box::pin(stream.map_err(move |error| {
+                    let _kept = &guard;
+                    error
+                })));
+            }
         }
     }
 
@@ -172,8 +197,11 @@ impl Held {
             return Poll::Ready(Err("the answer was not read in time".into()));
         };
         let piece = std::task::ready!(poll(&mut load.body, cx));
-        if load.room.is_some() && load.body.weight() == 0 {
-            load.room = None;
+        if let Some(room) = &load.room {
+            room.advance();
+            if load.body.weight() == 0 {
+                load.room = None;
+            }
         }
         Poll::Ready(Ok(piece))
     }
@@ -201,12 +229,13 @@ pub struct WatchBody {
     ended: bool,
     figures: Arc<WatchFigures>,
     company: Company,
+    guard: StreamGuard,
 }
 
 impl WatchBody {
     pub fn new(watcher: Watcher, figures: Arc<WatchFigures>, company: Company) -> Self {
         figures.open.fetch_add(1, Ordering::Relaxed);
-        Self { watcher, held: None, ended: false, figures, company }
+        Self { watcher, held: None, ended: false, figures, company, guard: StreamGuard::default() }
     }
 
     fn next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {

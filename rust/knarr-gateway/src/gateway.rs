@@ -16,6 +16,7 @@ use crate::access;
 use crate::audit::Audit;
 use crate::authn::token::{Signer, Tokens};
 use crate::body::WatchFigures;
+use crate::clients::Clients;
 use crate::cold::ColdRoutes;
 use crate::definitions::Definitions;
 use crate::escalation::EscalationGuard;
@@ -103,7 +104,8 @@ pub struct Gateway {
     pub health: Health,
     pub(crate) flow: Arc<Flow>,
     pub(crate) unread: Unread,
-    pub(crate) offload: Offload,
+    pub(crate) clients: Clients,
+    pub(crate) offload: Arc<Offload>,
     pub(crate) watches: Arc<WatchFigures>,
     /// Replaced when our certificate for kubelets is renewed.
     pub kubelets: ArcSwap<Kubelets>,
@@ -155,6 +157,7 @@ impl Gateway {
             None => None,
         };
         Ok(Arc::new(Self {
+            clients: Clients::new(config.flow, authorizer.clone()),
             definitions,
             machinery,
             authorizer,
@@ -166,7 +169,7 @@ impl Gateway {
             health: Health::default(),
             flow: Arc::new(flow),
             unread: Unread::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
-            offload: Offload::new(),
+            offload: Arc::new(Offload::new()),
             watches: Arc::default(),
             kubelets: ArcSwap::from_pointee(config.kubelets),
             clock,

@@ -36,15 +36,17 @@ impl Company {
     }
 }
 
-pub struct Gathering<S> {
+pub struct Gathering<S, G> {
     stream: S,
+    /// Lives as long as the stream.
+    _guard: G,
     company: Company,
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> Gathering<S> {
-    pub fn new(stream: S, company: Company) -> Self {
-        Self { stream, company, waiting: None }
+impl<S, G> Gathering<S, G> {
+    pub fn new(stream: S, company: Company, guard: G) -> Self {
+        Self { stream, _guard: guard, company, waiting: None }
     }
 
     /// Ready when it is time to write.
@@ -61,13 +63,13 @@ impl<S> Gathering<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
+impl<S: AsyncRead + Unpin, G: Unpin> AsyncRead for Gathering<S, G> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
+impl<S: AsyncWrite + Unpin, G: Unpin> AsyncWrite for Gathering<S, G> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         ready!(self.gather(cx));
         Pin::new(&mut self.stream).poll_write(cx, bytes)
@@ -108,7 +110,7 @@ mod tests {
     async fn bookmarks_wait_and_everything_else_takes_them_along() {
         let (near, mut far) = tokio::io::duplex(1024);
         let company = Company::default();
-        let mut connection = Gathering::new(near, company.clone());
+        let mut connection = Gathering::new(near, company.clone(), ());
         let began = Instant::now();
         company.bookmark();
         connection.write_all(b"a").await.expect("written");

@@ -12,10 +12,13 @@
 //! Other hosts reach a working master through the [`forwarder`].
 
 mod access;
+mod account;
 mod audit;
 pub mod authn;
 mod body;
+mod clients;
 pub mod cold;
+mod connections;
 pub mod definitions;
 mod duration;
 mod escalation;

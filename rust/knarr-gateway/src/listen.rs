@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use http::Request;
@@ -17,6 +17,8 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use crate::authn::x509;
+use crate::clients::StreamGuard;
+use crate::connections::{self, Connection, Connections, Open};
 use crate::gathering::{Company, Gathering};
 use crate::log;
 use crate::reply::Reply;
@@ -37,8 +39,6 @@ const HEADER_BYTES_MAX: u32 = 64 << 10;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1.1 connection is closed after this time without a complete request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
-/// Maximum number of connections: a cluster of 130,000 nodes with three masters, twice over.
-const CONNECTIONS_MAX: usize = 100_000;
 
 /// Connections so far.
 static TURNS: AtomicU32 = AtomicU32::new(0);
@@ -63,6 +63,7 @@ pub struct Peer {
     /// The connection's number. All its watches get their bookmarks in the same second.
     pub turn: u32,
     pub company: Company,
+    pub(crate) connection: Arc<Connection>,
 }
 
 /// Answers one request.
@@ -86,7 +87,7 @@ pub async fn serve(
     grace: Duration,
 ) {
     let acceptor = TlsAcceptor::from(tls.config.clone());
-    let open = Arc::new(AtomicUsize::new(0));
+    let all = Connections::default();
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {
@@ -102,39 +103,19 @@ pub async fn serve(
                 continue;
             }
         };
-        if open.load(Ordering::Relaxed) >= CONNECTIONS_MAX {
-            continue;
-        }
-        let place = Place::new(open.clone(), drained.clone());
+        let Some(open) = all.admit(address.ip(), connections::capacity()).await else { continue };
         let (acceptor, tls, handler, stop) = (acceptor.clone(), tls.clone(), handler.clone(), stop.clone());
-        tokio::spawn(async move {
-            let _place = place;
-            connection(tcp, address, acceptor, tls, handler, stop, grace).await;
+        let (counted, drained) = (open.0.clone(), drained.clone());
+        let task = tokio::spawn(async move {
+            let _drained = drained;
+            connection((tcp, open), address, acceptor, tls, handler, stop, grace).await;
         });
+        counted.served_by(task.abort_handle());
     }
     drop(drained);
     drop(listener);
     // The channel closes when the last connection has dropped its sender.
     let _ = tokio::time::timeout(grace, all_gone.recv()).await;
-}
-
-/// Counts one open connection.
-struct Place {
-    open: Arc<AtomicUsize>,
-    _drained: tokio::sync::mpsc::Sender<()>,
-}
-
-impl Place {
-    fn new(open: Arc<AtomicUsize>, drained: tokio::sync::mpsc::Sender<()>) -> Self {
-        open.fetch_add(1, Ordering::Relaxed);
-        Self { open, _drained: drained }
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        self.open.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// Use kernel probes instead of HTTP/2 pings, so that an idle connection needs no timer here.
@@ -158,7 +139,7 @@ fn keep_alive(tcp: &TcpStream) {
 }
 
 async fn connection(
-    tcp: TcpStream,
+    (tcp, open): (TcpStream, Open),
     address: SocketAddr,
     acceptor: TlsAcceptor,
     tls: Arc<ServerTls>,
@@ -184,16 +165,21 @@ async fn connection(
     };
     let h2 = session.alpn_protocol() == Some(b"h2");
     let (turn, company) = (TURNS.fetch_add(1, Ordering::Relaxed), Company::default());
-    let peer = Arc::new(Peer { address, certificate, turn, company: company.clone() });
+    let peer = Arc::new(Peer { address, certificate, turn, company: company.clone(), connection: open.0.clone() });
     let service = service_fn(move |request| {
         let (answer, peer) = (handler(peer.clone(), request), peer.clone());
         async move {
-            let answer = answer.await;
+            let busy = peer.connection.busy();
+            let mut answer = answer.await;
+            if answer.status() == http::StatusCode::SWITCHING_PROTOCOLS {
+                peer.connection.upgraded();
+            }
+            answer.body_mut().keep(StreamGuard { usage: None, busy: Some(busy) });
             peer.company.other();
             Ok::<_, std::convert::Infallible>(answer)
         }
     });
-    let io = TokioIo::new(Gathering::new(stream, company));
+    let io = TokioIo::new(Gathering::new(stream, company, open));
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder

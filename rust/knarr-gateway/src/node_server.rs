@@ -35,6 +35,9 @@ use crate::upgrade::{self, splice};
 
 /// Maximum size of a request body; no path needs a large one.
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// The same for a request with a token, whose body is read before the token is checked.
+const UNCHECKED_BODY_BYTES_MAX: usize = 4 << 10;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of pieces that wait for the client before the writer blocks.
 const STREAM_PIECES: usize = 16;
 /// How long streams may continue when the server stops.
@@ -131,9 +134,12 @@ impl NodeServer {
         };
         let (mut parts, body) = request.into_parts();
         let client = parts.extensions.remove::<OnUpgrade>();
-        let body = match Limited::new(body, BODY_BYTES_MAX).collect().await {
-            Ok(collected) => collected.to_bytes(),
-            Err(_) => return reply::status(&Status::body_too_large(BODY_BYTES_MAX)),
+        let certified = matches!(peer.certificate, PeerCertificate::User { .. });
+        let max = if certified { BODY_BYTES_MAX } else { UNCHECKED_BODY_BYTES_MAX };
+        let body = match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, max).collect()).await {
+            Ok(Ok(collected)) => collected.to_bytes(),
+            Ok(Err(_)) => return reply::status(&Status::body_too_large(max)),
+            Err(_) => return text(408, "the body did not arrive in time"),
         };
         let headers = parts.headers.iter();
         let path = query::decode(parts.uri.path());
@@ -150,7 +156,11 @@ impl NodeServer {
                 .collect(),
             body,
         };
-        match self.handler.call(call).await {
+        let response = self.handler.call(call).await;
+        if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Whole(whole) if whole.code >= 400)) {
+            peer.connection.authenticate(None);
+        }
+        match response {
             Ok(NodeReply::Whole(answer)) => {
                 let content_type = HeaderValue::from_str(&answer.content_type).unwrap_or(JSON);
                 let mut reply = reply(answer.code, content_type, ReplyBody::whole(vec![answer.body]));

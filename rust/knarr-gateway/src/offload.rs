@@ -2,15 +2,21 @@
 //!
 //! Nothing interrupts a future while it computes. On an I/O thread it would delay all other connections, and its own
 //! timeout. Here each poll runs on a thread of the blocking pool, which the kernel preempts. A request holds no thread
-//! while it waits for the store or a webhook, and after its timeout it is not polled again.
+//! while it waits for the store or a webhook, and after its timeout it is not polled again. Rules and schemas that
+//! are still computing then are interrupted.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use knarr_base::User;
 use knarr_base::limits::INLINE_BYTES_MAX;
-use knarr_machinery::{Machinery, Request, Verb};
+use knarr_cel::interrupt;
+use knarr_machinery::{Accept, Machinery, Request, Verb};
 use knarr_store::KeySpace;
+use knarr_watch::Worker;
 use tokio::sync::Notify;
+use tokio::task::JoinSet;
 
 use crate::audit;
 use crate::request_info::RequestInfo;
@@ -30,6 +36,16 @@ impl Wake for Wakeup {
     }
 }
 
+/// Interrupts the work when the request is dropped.
+#[derive(Default)]
+struct Cancel(Arc<AtomicBool>);
+
+impl Drop for Cancel {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 impl Offload {
     pub fn new() -> Self {
         let per_user = std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16)) as u32;
@@ -39,12 +55,14 @@ impl Offload {
     pub async fn run<T: Send + 'static>(&self, user: &str, work: impl Future<Output = T> + Send + 'static) -> T {
         let wakeup = Arc::new(Wakeup(Notify::new()));
         let mut work = Box::pin(audit::noting(work));
+        let cancel = Cancel::default();
         loop {
+            let cancelled = cancel.0.clone();
             let (thread, waker) = (self.0.reserve(user, 1).await, Waker::from(wakeup.clone()));
             let step = tokio::task::spawn_blocking(move || {
-                let polled = work.as_mut().poll(&mut Context::from_waker(&waker));
+                let polled = interrupt::unless(cancelled, || work.as_mut().poll(&mut Context::from_waker(&waker)));
                 drop(thread);
-                (polled, work)
+                (polled.unwrap_or(Poll::Pending), work)
             });
             match step.await {
                 Ok((Poll::Ready((result, annotations)), _)) => {
@@ -59,6 +77,18 @@ impl Offload {
             wakeup.0.notified().await;
         }
     }
+
+    /// Encodes the large events of a user's watch.
+    pub fn worker(self: &Arc<Self>, user: Arc<User>) -> Worker {
+        let offload = self.clone();
+        Arc::new(move |job| {
+            let (offload, user) = (offload.clone(), user.clone());
+            // A watch is not polled while its client does not read, and must not keep a thread reserved meanwhile.
+            let mut task = JoinSet::new();
+            task.spawn(async move { offload.run(&user.name, async { job() }).await });
+            Box::pin(async move { task.join_next().await?.ok() })
+        })
+    }
 }
 
 /// Whether a body is large, or can become large through YAML aliases or the copies of a JSON patch.
@@ -68,25 +98,51 @@ pub fn is_expensive_body(content_type: &str, body: &[u8]) -> bool {
     body.len() > INLINE_BYTES_MAX || is(b"json-patch") || (is(b"yaml") && body.contains(&b'&'))
 }
 
-/// Whether a request may compute for long. The frequent requests of nodes and controllers do not.
-pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Request) -> bool {
-    let changes_large_object = || {
-        let stored =
-            machinery.store().get(KeySpace::Cluster, &request.kind.key(&request.namespace, &request.name), None);
-        stored.ok().flatten().is_some_and(|record| record.value.len() > INLINE_BYTES_MAX)
+/// The size of the object that a request must decode, as far as it is known in advance.
+pub fn object_bytes(machinery: &Machinery, request: &Request) -> usize {
+    let kind = &request.kind.compiled;
+    let decodes_stored = match request.verb {
+        // JSON is copied from the store.
+        Verb::Get => {
+            request.accept != Accept::default()
+                || request.options.pretty
+                || !request.subresource.is_empty()
+                || kind.custom.is_some()
+                || kind.storage.is_some()
+        }
+        Verb::Create => !request.subresource.is_empty(),
+        Verb::Update => kind.renewed.is_empty(),
+        Verb::Patch | Verb::Delete => true,
+        Verb::List | Verb::Watch | Verb::DeleteCollection => false,
     };
-    // Roles are multiplied out, and schemas and policies are compiled.
-    let has_expensive_rules = matches!(
-        request.kind.compiled.group.as_str(),
-        "rbac.authorization.k8s.io" | "apiextensions.k8s.io" | "admissionregistration.k8s.io"
-    );
+    let key = decodes_stored.then(|| request.kind.key(&request.namespace, &request.name));
+    let stored = key.and_then(|key| machinery.store().get(KeySpace::Cluster, &key, None).ok()?);
+    stored.map_or(0, |record| record.value.len()).max(request.body.len())
+}
+
+/// Whether a request may compute for long. The frequent requests of nodes and controllers do not.
+pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Request, object_bytes: usize) -> bool {
+    let kind = &request.kind.compiled;
     match request.verb {
-        Verb::Get => false,
-        Verb::List | Verb::Watch => info.selected_name().is_none() && info.selected_node().is_none(),
+        Verb::Get => object_bytes > INLINE_BYTES_MAX,
+        Verb::List | Verb::Watch => {
+            let narrow = info.selected_name().is_some() || info.selected_node().is_some();
+            // Whoever writes the objects decides how many and how large they are, even those of one node.
+            let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
+            !(narrow && request.user.groups.iter().any(is_system))
+        }
         Verb::DeleteCollection => true,
-        _ if has_expensive_rules || is_expensive_body(&request.content_type, &request.body) => true,
-        Verb::Create | Verb::Update if request.subresource.is_empty() => false,
-        _ => changes_large_object(),
+        Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
+            object_bytes > INLINE_BYTES_MAX
+                || is_expensive_body(&request.content_type, &request.body)
+                // Roles are multiplied out, and schemas and policies are compiled.
+                || matches!(
+                    kind.group.as_str(),
+                    "rbac.authorization.k8s.io" | "apiextensions.k8s.io" | "admissionregistration.k8s.io"
+                )
+                || kind.custom.as_ref().is_some_and(|custom| custom.is_expensive())
+                || machinery.may_evaluate_expressions(&kind.group, &kind.plural)
+        }
     }
 }
 
@@ -113,5 +169,15 @@ mod tests {
             "served"
         };
         assert_eq!(offload.run("other", waiting).await, "served");
+    }
+
+    /// The only thread is free again only if the endless work has stopped.
+    #[tokio::test]
+    async fn expressions_stop_when_their_request_is_dropped() {
+        let offload = Offload(Shares::new(1, 1));
+        let expression = knarr_cel::Expression::compile("true", &[]).expect("valid");
+        let endless = offload.run("user", async move { while expression.evaluate(Vec::new(), 10).value.is_ok() {} });
+        assert!(tokio::time::timeout(Duration::from_millis(5), endless).await.is_err());
+        assert_eq!(offload.run("user", async { "served" }).await, "served");
     }
 }

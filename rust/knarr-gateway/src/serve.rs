@@ -1,12 +1,14 @@
 //! Handles one request: authentication, audit, authorization, flow control, routing.
 //!
 //! ```text
-//!  path and verb -> user (401) -> impersonated user (403) -> allowed (403) -> flow control (429) -> timeout (504)
+//!  path and verb -> user (401) -> the client's limits (429) -> impersonated user (403) -> allowed (403)
+//!     -> timeout (504) -> the user's limits and flow control (429)
 //!     -> object of a served kind: machinery      -> pods/log, exec ...: the node
 //!     -> static document                         -> cold route (Python)          -> health, metrics      -> 404
 //! ```
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,9 +21,11 @@ use hyper::body::Incoming;
 use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 
+use crate::account::{Account, in_turns};
 use crate::audit;
 use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
 use crate::body::{ReplyBody, WatchBody};
+use crate::clients::{self, Client, StreamGuard, Usage};
 use crate::cold::ColdRequest;
 use crate::duration;
 use crate::gateway::Gateway;
@@ -54,6 +58,18 @@ struct Call<'a> {
     user: Arc<User>,
     /// None: this process itself.
     peer: Option<&'a Peer>,
+    /// None: it has no limits.
+    client: Option<Arc<Client>>,
+}
+
+impl Call<'_> {
+    fn mutates(&self) -> bool {
+        !matches!(*self.parts.method.as_str().as_bytes(), [b'G' | b'H' | b'O', ..])
+    }
+}
+
+fn account(client: &Option<Arc<Client>>) -> Option<&Account> {
+    client.as_ref().map(|client| &*client.account)
 }
 
 impl Gateway {
@@ -62,7 +78,7 @@ impl Gateway {
         let started = Instant::now();
         let (mut parts, body) = request.into_parts();
         let body = Upload::network(body, parts.version);
-        let client = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
+        let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
         let uri = parts.uri.clone();
         let info = RequestInfo::parse(&parts.method, uri.path(), uri.query().unwrap_or_default());
         let audit_id = match parts.headers.get(&AUDIT_ID) {
@@ -70,14 +86,14 @@ impl Gateway {
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
         let mut who = None;
-        let admitted = self.decide(|| self.admit(&peer, &parts, &info)).await;
+        let admitted = self.admit(&peer, &parts, &info).await;
         upgrade::forget_bearer(&mut parts.headers);
         let (mut answer, annotations) = match admitted {
             Err(refused) => (reply::status(&refused), BTreeMap::new()),
-            Ok(user) => {
+            Ok((user, client)) => {
                 who = Some(user.clone());
-                let call = Call { parts: &parts, info: &info, user, peer: Some(&peer) };
-                let work = self.within_bounds(&call, body, client);
+                let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
+                let work = self.within_bounds(&call, body, upgrade);
                 match &self.audit {
                     Some(_) => Box::pin(audit::noting(work)).await,
                     None => (work.await, BTreeMap::new()),
@@ -159,8 +175,34 @@ impl Gateway {
         }
     }
 
-    /// Authentication, impersonation and authorization. Returns the effective user, or the refusal.
-    fn admit(&self, peer: &Peer, parts: &Parts, info: &RequestInfo<'_>) -> Result<Arc<User>, Status> {
+    /// Authentication, the client's limits, impersonation and authorization. Returns the effective user and client, or
+    /// the refusal.
+    async fn admit(
+        &self,
+        peer: &Peer,
+        parts: &Parts,
+        info: &RequestInfo<'_>,
+    ) -> Result<(Arc<User>, Option<Arc<Client>>), Status> {
+        let (sender, open) = self.decide(|| self.identify(peer, parts, info)).await?;
+        if open {
+            return Ok((self.decide(|| impersonate(sender.clone(), &parts.headers, &self.authorizer)).await?, None));
+        }
+        let client = self.clients.find(&sender, peer.address.ip());
+        if !peer.connection.is_authenticated() {
+            let usage = client.as_ref().map(|client| self.clients.open(client, &sender, 1, 0)).transpose()?;
+            peer.connection.authenticate(usage);
+        }
+        if let Some(client) = &client {
+            self.clients.request(client, &sender)?;
+        }
+        let permitted = pin!(self.decide(|| self.permitted(sender.clone(), parts, info)));
+        let user = in_turns(account(&client), permitted).await?;
+        let client = if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find(&user, peer.address.ip()) };
+        Ok((user, client))
+    }
+
+    /// The authenticated user, and whether the path is open to anybody.
+    fn identify(&self, peer: &Peer, parts: &Parts, info: &RequestInfo<'_>) -> Result<(Arc<User>, bool), Status> {
         let identity = authenticate(peer, &parts.headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
         let below = |open: &String| {
             info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -176,10 +218,7 @@ impl Gateway {
             }),
             Identity::Anonymous | Identity::Refused => return Err(Status::unauthorized()),
         };
-        if open {
-            return impersonate(user, &parts.headers, &self.authorizer);
-        }
-        self.permitted(user, parts, info)
+        Ok((user, open))
     }
 
     /// Impersonation and authorization of a known user.
@@ -212,7 +251,7 @@ impl Gateway {
         let answer = match self.decide(|| self.permitted(user.clone(), &parts, &info)).await {
             Err(status) => reply::status(&status),
             Ok(user) => {
-                let call = Call { parts: &parts, info: &info, user, peer: None };
+                let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
                 self.within_bounds(&call, Upload::memory(body), None).await
             }
         };
@@ -222,7 +261,7 @@ impl Gateway {
         Ok(http::Response::from_parts(head, body))
     }
 
-    /// Applies flow control and the time limit to the route.
+    /// Applies the time limit, which includes the time in queues.
     async fn within_bounds(
         self: &Arc<Self>,
         call: &Call<'_>,
@@ -233,25 +272,6 @@ impl Gateway {
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
-        let mutating = !matches!(*call.parts.method.as_str().as_bytes(), [b'G', ..] | [b'H', ..] | [b'O', ..]);
-        let asked = self.flow.ask(&call.user, &info.attributes(), mutating, long_running);
-        match asked.place().await {
-            Ok(place) => {
-                let mut answer = self.within_time(call, body, upgrade, long_running).await;
-                place.name(answer.headers_mut());
-                answer
-            }
-            Err(status) => reply::status(&status),
-        }
-    }
-
-    async fn within_time(
-        self: &Arc<Self>,
-        call: &Call<'_>,
-        body: Upload,
-        upgrade: Option<hyper::upgrade::OnUpgrade>,
-        long_running: bool,
-    ) -> Reply {
         let limit = match duration::timeout(&call.info.query) {
             // Only until the stream starts; it waits only for the store and the node.
             _ if long_running => Duration::MAX,
@@ -261,8 +281,39 @@ impl Gateway {
             Err(status) => return reply::status(&status),
         };
         // Boxed because it is large and would be copied with everything around it.
-        let answered = self.in_time(limit, Box::pin(self.route(call, body, upgrade))).await;
-        answered.unwrap_or_else(|| reply::status(&Status::timeout(TOO_LATE)))
+        let mut work = Box::pin(self.with_seat(call, body, upgrade, long_running));
+        let answered = self.in_time(limit, in_turns(account(&call.client), work.as_mut())).await;
+        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| reply::status(&status))
+    }
+
+    /// Applies the user's limits and flow control to the route.
+    async fn with_seat(
+        self: &Arc<Self>,
+        call: &Call<'_>,
+        body: Upload,
+        upgrade: Option<hyper::upgrade::OnUpgrade>,
+        long_running: bool,
+    ) -> Result<Reply, Status> {
+        let (mut usage, mut _in_progress) = (None, None);
+        match &call.client {
+            Some(client) if long_running => {
+                let watching = call.info.verb == "watch";
+                let weight = if watching { clients::watch_weight(&call.info.query) } else { 1 };
+                usage = Some(self.clients.open(client, &call.user, u32::from(!watching), weight)?);
+            }
+            Some(client) => {
+                let bytes = body.size().unwrap_or(usize::MAX).min(self.body_bytes_max);
+                _in_progress = Some(client.account.begin(bytes, self.flow.limits.wait).await?);
+            }
+            None => {}
+        }
+        let place = self.flow.ask(&call.user, &call.info.attributes(), call.mutates(), long_running).place().await?;
+        let mut answer = self.route(call, body, upgrade, &mut usage).await;
+        place.name(answer.headers_mut());
+        if usage.is_some() {
+            answer.body_mut().keep(StreamGuard { usage, busy: None });
+        }
+        Ok(answer)
     }
 
     /// The result of `work` within `limit`. Without a leader, most work waits for one. After [`LEADERLESS_WAIT`], an
@@ -287,6 +338,7 @@ impl Gateway {
         call: &Call<'_>,
         body: Upload,
         upgrade: Option<hyper::upgrade::OnUpgrade>,
+        usage: &mut Option<Usage>,
     ) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
             // A client that has just created a CRD looks for its kind in discovery.
@@ -304,9 +356,13 @@ impl Gateway {
             if let Some(kind) = registry.find(&found.group, &found.version, &found.resource) {
                 match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                     Route::Object => {
-                        let reply = self.object(call, kind.clone(), found, body).await;
-                        let watching = call.info.verb == "watch";
-                        return if watching { messages::watch(&call.parts.headers, upgrade, reply) } else { reply };
+                        let mut reply = self.object(call, kind.clone(), found, body).await;
+                        if call.info.verb != "watch" {
+                            return reply;
+                        }
+                        // Before the body moves into a WebSocket.
+                        reply.body_mut().keep(StreamGuard { usage: usage.take(), busy: None });
+                        return messages::watch(&call.parts.headers, upgrade, reply);
                     }
                     Route::Node => {
                         let target = proxy::Target {
@@ -341,7 +397,10 @@ impl Gateway {
             }
         }
         match self.cold.find(call.parts.method.as_str(), call.info) {
-            Ok((handler, params)) => self.cold(call, handler, params, body).await,
+            Ok((handler, params)) => {
+                let reply = self.cold(call, handler, params, body).await;
+                self.unread.hold(&call.user.name, call.mutates(), reply).await
+            }
             Err(true) => reply::method_not_allowed(),
             Err(false) => {
                 let served = |found: &ResourcePath<'_>| {
@@ -363,8 +422,8 @@ impl Gateway {
             Ok(request) => request,
             Err(status) => return reply::status(&status),
         };
-        if matches!(request.verb, Verb::List | Verb::Watch) {
-            return Box::pin(self.unread.hold_list(&call.user.name, || self.handle(call, request.clone()))).await;
+        if matches!(request.verb, Verb::List | Verb::Watch) || (request.verb == Verb::Get && call.client.is_some()) {
+            return Box::pin(self.unread.hold_read(&call.user.name, || self.handle(call, request.clone()))).await;
         }
         let mutating = request.verb.mutates();
         let reply = self.handle(call, request).await;
@@ -372,12 +431,17 @@ impl Gateway {
     }
 
     async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
-        let response = if offload::is_expensive(&self.machinery, call.info, &request) {
+        let bytes = offload::object_bytes(&self.machinery, &request);
+        let _writing = match account(&call.client) {
+            Some(account) if request.verb.mutates() => Some(account.write(bytes).await),
+            _ => None,
+        };
+        let response = if offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
         } else {
             Box::pin(self.machinery.handle(request)).await
         };
-        self.respond(response, call.peer)
+        self.respond(response, call)
     }
 
     async fn object_request(
@@ -416,7 +480,7 @@ impl Gateway {
     }
 
     /// Converts the machinery's response to HTTP.
-    fn respond(&self, response: Response, peer: Option<&Peer>) -> Reply {
+    fn respond(&self, response: Response, call: &Call<'_>) -> Reply {
         match response {
             Response::Whole { code, content_type, chunks, warnings, retry_after } => {
                 let mut reply = reply(code, HeaderValue::from_static(content_type), ReplyBody::whole(chunks));
@@ -424,8 +488,9 @@ impl Gateway {
                 reply::retry_after(&mut reply, retry_after);
                 reply
             }
-            Response::Watch { content_type, watcher, warnings, .. } => {
-                let company = peer.map(|peer| peer.company.clone()).unwrap_or_default();
+            Response::Watch { content_type, mut watcher, warnings, .. } => {
+                watcher.encode_by(self.offload.worker(call.user.clone()));
+                let company = call.peer.map(|peer| peer.company.clone()).unwrap_or_default();
                 let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), company)));
                 let mut reply = reply(200, HeaderValue::from_static(content_type), body);
                 reply::warnings(&mut reply, &warnings);
@@ -466,7 +531,10 @@ impl Gateway {
                 .collect(),
             body,
         };
-        let response = if offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body) {
+        let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
+        let expensive = offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body)
+            || call.info.resource.as_ref().is_some_and(evaluates);
+        let response = if expensive {
             self.offload.run(&call.user.name, handler.call(request)).await
         } else {
             handler.call(request).await

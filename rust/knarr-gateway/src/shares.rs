@@ -1,63 +1,163 @@
-//! A budget of which each user can hold only a share, so that some is left for the others.
+//! Budgets, and waiting for them. Of [`Shares`], each user can hold only a part, so that some is left for the others.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
+
+/// Waits in a queue for as long as it moves. None: `progress` has not changed for the time `wait`.
+pub async fn unless_stalled<T>(wait: Duration, progress: impl Fn() -> u64, turn: impl Future<Output = T>) -> Option<T> {
+    let mut turn = std::pin::pin!(turn);
+    loop {
+        let before = progress();
+        match tokio::time::timeout(wait, &mut turn).await {
+            Ok(granted) => return Some(granted),
+            Err(_) if progress() == before => return None,
+            Err(_) => {}
+        }
+    }
+}
+
+/// Forgets unused entries before a table grows.
+pub fn make_room<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher>, is_used: impl Fn(&V) -> bool) {
+    if table.len() == table.capacity() {
+        table.retain(|_, value| is_used(value));
+        table.reserve(table.len());
+    }
+}
+
+/// A number of units, which are granted in the order of the requests.
+pub struct Pool {
+    size: u32,
+    free: Semaphore,
+    progress: AtomicU64,
+}
+
+/// Units of a pool. Dropping it returns them.
+pub struct Units {
+    pool: Arc<Pool>,
+    count: u32,
+}
+
+impl Units {
+    fn advance(&self) {
+        self.pool.progress.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Units {
+    fn drop(&mut self) {
+        self.advance();
+        self.pool.free.add_permits(self.count as usize);
+    }
+}
+
+impl Pool {
+    pub fn new(size: u32) -> Arc<Self> {
+        Arc::new(Self { size, free: Semaphore::new(size as usize), progress: AtomicU64::new(0) })
+    }
+
+    pub fn size(&self) -> u32 {
+        self.size
+    }
+
+    /// Waits for units. A request for more than exist gets all of them.
+    pub async fn take(self: &Arc<Self>, count: u32) -> Units {
+        let count = count.min(self.size);
+        self.free.acquire_many(count).await.expect("it is never closed").forget();
+        Units { pool: self.clone(), count }
+    }
+
+    /// Like `take`; None instead of waiting.
+    pub fn try_take(self: &Arc<Self>, count: u32) -> Option<Units> {
+        let count = count.min(self.size);
+        self.free.try_acquire_many(count).ok()?.forget();
+        Some(Units { pool: self.clone(), count })
+    }
+
+    /// Like `take`; None if the holders of the units make no progress for the time `wait`.
+    pub async fn take_unless_stalled(self: &Arc<Self>, count: u32, wait: Duration) -> Option<Units> {
+        unless_stalled(wait, || self.progress.load(Ordering::Relaxed), self.take(count)).await
+    }
+}
 
 pub struct Shares {
-    total: Arc<Semaphore>,
+    total: Arc<Pool>,
     share: u32,
-    users: Mutex<HashMap<String, Weak<Semaphore>>>,
+    users: Mutex<HashMap<String, Weak<Pool>>>,
 }
 
 /// Units of a budget. Dropping it returns them.
 pub struct Reservation {
-    _share: OwnedSemaphorePermit,
-    total: OwnedSemaphorePermit,
+    share: Units,
+    total: Units,
 }
 
 impl Reservation {
     pub fn units(&self) -> usize {
-        self.total.num_permits()
+        self.total.count as usize
+    }
+
+    /// Tells those who wait that the holder is making progress.
+    pub fn advance(&self) {
+        self.share.advance();
+        self.total.advance();
     }
 }
 
 impl Shares {
     pub fn new(total: u32, share: u32) -> Self {
-        Self { total: Arc::new(Semaphore::new(total as usize)), share, users: Mutex::default() }
+        Self { total: Pool::new(total), share, users: Mutex::default() }
     }
 
     /// Waits for units. More than a share are granted only while the user holds nothing else. The user's share comes
     /// first, so that the user's backlog does not queue in front of others.
     pub async fn reserve(&self, user: &str, units: u32) -> Reservation {
-        let share = self.share_of(user).acquire_many_owned(units.min(self.share)).await;
-        let total = self.total.clone().acquire_many_owned(units).await;
-        Reservation { _share: share.expect("it is never closed"), total: total.expect("it is never closed") }
+        Reservation { share: self.share_of(user).take(units).await, total: self.total.take(units).await }
+    }
+
+    /// Like `reserve`; None if the holders make no progress for the time `wait`.
+    pub async fn reserve_unless_stalled(&self, user: &str, units: u32, wait: Duration) -> Option<Reservation> {
+        let share = self.share_of(user).take_unless_stalled(units, wait).await?;
+        Some(Reservation { share, total: self.total.take_unless_stalled(units, wait).await? })
     }
 
     /// Like `reserve`; None instead of waiting.
     pub fn try_reserve(&self, user: &str, units: u32) -> Option<Reservation> {
-        let share = self.share_of(user).try_acquire_many_owned(units.min(self.share)).ok()?;
-        Some(Reservation { _share: share, total: self.total.clone().try_acquire_many_owned(units).ok()? })
+        Some(Reservation { share: self.share_of(user).try_take(units)?, total: self.total.try_take(units)? })
     }
 
     pub fn available(&self) -> usize {
-        self.total.available_permits()
+        self.total.free.available_permits()
     }
 
-    fn share_of(&self, user: &str) -> Arc<Semaphore> {
+    fn share_of(&self, user: &str) -> Arc<Pool> {
         let mut users = self.users.lock();
         if let Some(share) = users.get(user).and_then(Weak::upgrade) {
             return share;
         }
-        // Forget idle users before the table grows.
-        if users.len() == users.capacity() {
-            users.retain(|_, share| share.strong_count() > 0);
-        }
-        let share = Arc::new(Semaphore::new(self.share as usize));
+        make_room(&mut users, |share| share.strong_count() > 0);
+        let share = Pool::new(self.share);
         users.insert(user.to_owned(), Arc::downgrade(&share));
         share
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_waits_only_while_the_queue_moves() {
+        let looks = Cell::new(0);
+        let progress = || looks.replace(looks.get() + 1).min(6);
+        assert_eq!(unless_stalled(Duration::from_millis(1), progress, std::future::pending::<()>()).await, None);
+        assert_eq!(looks.get(), 8, "three waits with progress, and one without");
     }
 }

@@ -24,7 +24,7 @@ const SHARES: u32 = 4;
 pub struct Unread {
     budget: Shares,
     pieces_max: u32,
-    /// How long a response waits for space in the budget.
+    /// How long a response waits for space while none of the others is being read.
     wait: Duration,
     /// How long a client may take to read a response.
     limit: Duration,
@@ -40,30 +40,30 @@ impl Unread {
     /// After a write it gets a 504, because clients repeat a request after a 429.
     pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(pieces) = self.pieces(&reply) else { return reply };
-        match tokio::time::timeout(self.wait, self.budget.reserve(user, pieces)).await {
-            Ok(room) => self.counted(reply, room),
-            Err(_) if mutating => {
+        match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
+            Some(room) => self.counted(reply, room),
+            None if mutating => {
                 reply::status(&Status::timeout("the request was processed, but too many responses are unread"))
             }
-            Err(_) => too_many(),
+            None => self.too_many(),
         }
     }
 
-    /// Like `hold`, for a list. It must not wait in memory, so it is dropped and built again when there is space.
-    pub async fn hold_list<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
+    /// Like `hold`, for a read. It must not wait in memory, so it is dropped and built again when there is space.
+    pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
         let Some(pieces) = self.pieces(&reply) else { return reply };
         if let Some(room) = self.budget.try_reserve(user, pieces) {
             return self.counted(reply, room);
         }
         drop(reply);
-        let Ok(room) = tokio::time::timeout(self.wait, self.budget.reserve(user, pieces)).await else {
-            return too_many();
+        let Some(room) = self.budget.reserve_unless_stalled(user, pieces, self.wait).await else {
+            return self.too_many();
         };
         let reply = build().await;
         // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
         if self.pieces(&reply).unwrap_or(0) as usize > 2 * room.units() {
-            too_many()
+            self.too_many()
         } else {
             self.counted(reply, room)
         }
@@ -84,8 +84,13 @@ impl Unread {
     pub fn bytes(&self) -> usize {
         (self.pieces_max as usize - self.budget.available()) * PIECE_BYTES
     }
-}
 
-fn too_many() -> Reply {
-    reply::status(&Status::too_many_requests("too many requests, please try again later", 1))
+    fn too_many(&self) -> Reply {
+        let all = self.pieces_max as usize * PIECE_BYTES;
+        let message = format!(
+            "the limit of unread responses is reached: {} bytes for one user, {all} for all",
+            all / SHARES as usize
+        );
+        reply::status(&Status::too_many_requests(message, 1))
+    }
 }

@@ -33,6 +33,14 @@ impl Upload {
         Self { arriving: None, in_memory: bytes, blocks_connection: false }
     }
 
+    /// The announced size; None if it is unknown.
+    pub fn size(&self) -> Option<usize> {
+        match &self.arriving {
+            Some(body) => body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok()),
+            None => Some(self.in_memory.len()),
+        }
+    }
+
     /// The whole body. Errors: 413 if it has more than `max` bytes, 400 if it is incomplete.
     pub async fn read(mut self, max: usize) -> Result<Bytes, Status> {
         let mut first = std::mem::take(&mut self.in_memory);

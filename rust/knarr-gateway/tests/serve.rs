@@ -311,7 +311,7 @@ async fn stopping_ends_connections_and_the_port() {
 /// request has; then others are served again.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_nobody_reads_are_let_go() {
-    let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(300), ..FlowLimits::default() };
+    let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };
     let world = World::with("127.0.0.1:0", flow, Duration::from_secs(3));
     let admin = world.admin();
     let path = "/api/v1/namespaces/default/configmaps";
@@ -325,7 +325,7 @@ async fn answers_that_nobody_reads_are_let_go() {
     let mut lazy = admin.h2_taking(1 << 10).await;
     let mut codes = Vec::new();
     let mut unread = Vec::new();
-    for _ in 0..8 {
+    for _ in 0..4 {
         let answer = lazy.send_request(admin.request("GET", path, &[], "")).await.expect("headers");
         codes.push(answer.status().as_u16());
         unread.push(answer);

@@ -190,6 +190,11 @@ impl Machinery {
         self.configurations.get(|known| known.renewed(all))
     }
 
+    /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks.
+    pub fn may_evaluate_expressions(&self, group: &str, plural: &str) -> bool {
+        self.configurations.peek(|configured| configured.evaluates(group, plural)).unwrap_or(true)
+    }
+
     /// Notes for the audit log about the current request.
     pub(crate) fn annotate(&self, annotations: Vec<(String, String)>) {
         if let Some(guard) = self.guard.get().filter(|_| !annotations.is_empty()) {

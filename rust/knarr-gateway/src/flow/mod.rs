@@ -24,32 +24,57 @@ use knarr_base::limits::UNREAD_BYTES_MAX;
 use knarr_machinery::Status;
 use knarr_store::{Store, StoreError};
 
+use crate::shares::unless_stalled;
 use schemas::Table;
 use seats::{Asked, Seat, Seats};
 
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
+/// Of a FlowSchema and its level.
+type Uids = (HeaderValue, HeaderValue);
+
 /// Bounds of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct FlowLimits {
     /// Maximum number of concurrent requests, which the priority levels share.
     pub seats: usize,
-    /// How long a request may wait for a seat.
+    /// How long a request waits in a queue that does not move.
     pub wait: Duration,
     /// Bytes of large responses that clients have not read yet.
     pub unread_bytes: usize,
+    /// Requests of one user in progress. They leave seats for the other users of the priority level.
+    pub requests: u32,
+    /// Bytes of the large bodies of these requests.
+    pub body_bytes: u32,
+    /// Connections of one client.
+    pub connections: usize,
+    /// Watches, logs and proxied requests of one client.
+    pub streams: usize,
+    /// Requests per second of one client, and how many more it may send after a pause.
+    pub rate: u32,
+    pub burst: u32,
 }
 
 impl Default for FlowLimits {
     fn default() -> Self {
-        // Writes share an fsync with others that wait, so many of them at once are more efficient.
-        Self { seats: 1_800, wait: Duration::from_secs(15), unread_bytes: UNREAD_BYTES_MAX }
+        Self {
+            // Writes share an fsync with others that wait, so many of them at once are more efficient.
+            seats: 1_800,
+            wait: Duration::from_millis(750),
+            unread_bytes: UNREAD_BYTES_MAX,
+            requests: 500,
+            body_bytes: 128 << 20,
+            connections: 10_000,
+            streams: 10_000,
+            rate: 10_000,
+            burst: 50_000,
+        }
     }
 }
 
 pub struct Flow {
-    limits: FlowLimits,
+    pub(crate) limits: FlowLimits,
     table: Arc<ArcSwap<Table>>,
     seats: Arc<Seats>,
     reads: Arc<AtomicUsize>,
@@ -60,7 +85,7 @@ pub struct Flow {
 pub struct Permit {
     _seat: Option<Seat>,
     _counted: Option<Counted>,
-    by: Option<(HeaderValue, HeaderValue)>,
+    by: Option<Uids>,
 }
 
 impl Permit {
@@ -102,7 +127,9 @@ impl Flow {
         let asked = (!long_running).then(|| {
             let table = self.table.load();
             let sorted = table.sort(user, about);
-            (sorted.by.clone(), self.seats.ask(sorted.level, &sorted.flow))
+            let asked = self.seats.ask(sorted.level, &sorted.flow);
+            let full = matches!(asked, Asked::Waits(_) | Asked::Refused).then(|| sorted.level.clone());
+            (sorted.by.clone(), asked, full)
         });
         Asking { flow: self.clone(), asked, mutating }
     }
@@ -123,24 +150,26 @@ impl Flow {
 /// A request that has asked for a seat.
 pub struct Asking {
     flow: Arc<Flow>,
-    asked: Option<((HeaderValue, HeaderValue), Asked)>,
+    /// With the level, if it had no free seat.
+    asked: Option<(Uids, Asked, Option<Arc<str>>)>,
     mutating: bool,
 }
 
 impl Asking {
-    /// Waits for the seat. Errors: 429 if the level accepts no more requests, or if the wait was too long.
+    /// Waits for the seat. Errors: 429 if the level accepts no more requests, or if its queues do not move.
     pub async fn place(self) -> Result<Permit, Status> {
         let Self { flow, asked, mutating } = self;
-        let Some((by, asked)) = asked else { return Ok(Permit { _seat: None, _counted: None, by: None }) };
+        let Some((by, asked, level)) = asked else { return Ok(Permit { _seat: None, _counted: None, by: None }) };
+        let level = level.as_deref().unwrap_or_default();
         let seat = match asked {
             Asked::Exempt => None,
             Asked::Taken(seat) => Some(seat),
-            Asked::Refused => return Err(refused()),
-            Asked::Waits(turn) => match tokio::time::timeout(flow.limits.wait, turn).await {
-                Ok(Ok(seat)) => Some(seat),
-                Ok(Err(_)) | Err(_) => {
+            Asked::Refused => return Err(refused(level)),
+            Asked::Waits(turn) => match unless_stalled(flow.limits.wait, || flow.seats.progress(level), turn).await {
+                Some(Ok(seat)) => Some(seat),
+                Some(Err(_)) | None => {
                     flow.seats.sent_away();
-                    return Err(refused());
+                    return Err(refused(level));
                 }
             },
         };
@@ -149,6 +178,8 @@ impl Asking {
     }
 }
 
-fn refused() -> Status {
-    Status::too_many_requests("too many requests, please try again later", 1)
+fn refused(level: &str) -> Status {
+    let message =
+        format!("too many requests, please try again later: all seats of the priority level {level} are taken");
+    Status::too_many_requests(message, 1)
 }

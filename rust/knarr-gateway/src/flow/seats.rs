@@ -61,6 +61,8 @@ struct Standing {
     busy: usize,
     waiting: usize,
     refused: u64,
+    /// Requests that got a seat after waiting.
+    dequeued: u64,
     flows: BTreeMap<Arc<str>, VecDeque<oneshot::Sender<Seat>>>,
     turns: VecDeque<Arc<str>>,
 }
@@ -177,6 +179,11 @@ impl Seats {
         }
     }
 
+    /// A number that changes whenever the queues of a level move.
+    pub fn progress(&self, level: &str) -> u64 {
+        self.state.lock().levels.get(level).map_or(0, |standing| standing.dequeued)
+    }
+
     /// A request has waited too long.
     pub fn sent_away(&self) {
         self.state.lock().sent_away += 1;
@@ -218,6 +225,7 @@ impl Standing {
             self.turns.push_back(flow);
         }
         self.waiting -= 1;
+        self.dequeued += 1;
         sender
     }
 }

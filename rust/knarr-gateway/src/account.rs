@@ -1,0 +1,147 @@
+//! One user's part of the server: requests in progress, their bodies, the store's queue, and time on the I/O threads.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Poll, ready};
+use std::time::{Duration, Instant};
+
+use knarr_base::limits::INLINE_BYTES_MAX;
+use knarr_machinery::Status;
+
+use crate::flow::FlowLimits;
+use crate::shares::{Pool, Units};
+
+/// Requests that wait until others of the same user have ended.
+const QUEUED_MAX: usize = 2_000;
+/// Bytes of the objects that a user is writing. The store writes in order, so others' writes wait for these.
+const WRITE_BYTES_MAX: u32 = 2 << 20;
+/// After a user's requests have computed for this long on the I/O threads, all other work gets a turn.
+const SLICE_NANOSECONDS: u64 = 1_000_000;
+
+pub struct Account {
+    requests: Arc<Pool>,
+    queued: AtomicUsize,
+    body_bytes: Arc<Pool>,
+    write_bytes: Arc<Pool>,
+    /// Nanoseconds since the last pause.
+    computed: AtomicU64,
+    pause: tokio::sync::Mutex<()>,
+}
+
+struct Queued<'a>(&'a AtomicUsize);
+
+impl Drop for Queued<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Account {
+    pub fn new(limits: &FlowLimits) -> Self {
+        Self {
+            requests: Pool::new(limits.requests),
+            queued: AtomicUsize::new(0),
+            body_bytes: Pool::new(limits.body_bytes),
+            write_bytes: Pool::new(WRITE_BYTES_MAX),
+            computed: AtomicU64::new(0),
+            pause: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    /// Counts a request and its body. Errors: 429 if the user has too many, and none of them ends within `wait`.
+    pub async fn begin(&self, body_bytes: usize, wait: Duration) -> Result<(Units, Option<Units>), Status> {
+        let exceeded =
+            |limit: String| Status::too_many_requests(format!("the limit of {limit} for one user is reached"), 1);
+        let request = match self.requests.try_take(1) {
+            Some(request) => request,
+            None => {
+                let (ahead, _queued) = (self.queued.fetch_add(1, Ordering::Relaxed), Queued(&self.queued));
+                let request =
+                    if ahead < QUEUED_MAX { Box::pin(self.requests.take_unless_stalled(1, wait)).await } else { None };
+                request.ok_or_else(|| exceeded(format!("{} requests in progress", self.requests.size())))?
+            }
+        };
+        if body_bytes <= INLINE_BYTES_MAX {
+            return Ok((request, None));
+        }
+        let body = Box::pin(self.body_bytes.take_unless_stalled(units(body_bytes), wait)).await;
+        let body = body.ok_or_else(|| exceeded(format!("{} bytes of request bodies", self.body_bytes.size())))?;
+        Ok((request, Some(body)))
+    }
+
+    /// Waits until the user may write an object of this size.
+    pub async fn write(&self, bytes: usize) -> Units {
+        self.write_bytes.take(units(bytes)).await
+    }
+
+    /// Waits until everything else that is ready has run, once for each slice that the user has used.
+    async fn take_turn(&self) {
+        let _first = self.pause.lock().await;
+        if self.computed.load(Ordering::Relaxed) >= SLICE_NANOSECONDS {
+            tokio::task::yield_now().await;
+            self.computed.store(0, Ordering::Relaxed);
+        }
+    }
+}
+
+fn units(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
+}
+
+/// Runs a user's work in turns with other work. The runtime runs tasks in the order in which they became ready, so
+/// others would wait for hundreds of this user's requests instead of one.
+pub async fn in_turns<F: Future>(account: Option<&Account>, mut work: Pin<&mut F>) -> F::Output {
+    let Some(account) = account else { return work.await };
+    let mut turn = None;
+    std::future::poll_fn(|cx| {
+        if turn.is_some() || account.computed.load(Ordering::Relaxed) >= SLICE_NANOSECONDS {
+            ready!(turn.get_or_insert_with(|| Box::pin(account.take_turn())).as_mut().poll(cx));
+            turn = None;
+        }
+        let began = Instant::now();
+        let polled: Poll<F::Output> = work.as_mut().poll(cx);
+        account.computed.fetch_add(began.elapsed().as_nanos() as u64, Ordering::Relaxed);
+        polled
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use super::*;
+
+    /// The runtime has one thread, and the other work becomes ready last.
+    #[tokio::test]
+    async fn other_work_does_not_wait_for_all_requests_of_a_user() {
+        let (account, done) = (Arc::new(Account::new(&FlowLimits::default())), Arc::new(AtomicUsize::new(0)));
+        let request = |_| {
+            let (account, done) = (account.clone(), done.clone());
+            tokio::spawn(async move {
+                let work = async {
+                    std::thread::sleep(Duration::from_nanos(SLICE_NANOSECONDS));
+                    done.fetch_add(1, Ordering::Relaxed)
+                };
+                in_turns(Some(&account), pin!(work)).await
+            })
+        };
+        let requests: Vec<_> = (0..20).map(request).collect();
+        let seen = done.clone();
+        let before_other = tokio::spawn(async move { seen.load(Ordering::Relaxed) }).await.expect("no panic");
+        futures_util::future::join_all(requests).await;
+        assert_eq!((before_other, done.load(Ordering::Relaxed)), (1, 20));
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_rejects_without_waiting() {
+        let account = Account::new(&FlowLimits { requests: 1, ..FlowLimits::default() });
+        let begin = || Box::pin(tokio::task::unconstrained(account.begin(0, Duration::from_secs(3600))));
+        let mut all: Vec<_> = (0..QUEUED_MAX + 2).map(|_| begin()).collect();
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        let polled: Vec<_> = all.iter_mut().map(|request| request.as_mut().poll(&mut cx)).collect();
+        assert!(matches!(polled[0], Poll::Ready(Ok(_))) && polled[1..=QUEUED_MAX].iter().all(Poll::is_pending));
+        assert!(matches!(&polled[QUEUED_MAX + 1], Poll::Ready(Err(status)) if status.code == 429));
+    }
+}

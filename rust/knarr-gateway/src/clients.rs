@@ -1,0 +1,162 @@
+//! What one client may use: connections, watches and other streams, and requests per second.
+//!
+//! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
+//! limits, although they are one user. What they can take from other users is limited per user ([`Account`]).
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use knarr_authz::{Attributes, Authorizer, Decision, MASTERS, Target};
+use knarr_base::User;
+use knarr_machinery::Status;
+use parking_lot::Mutex;
+
+use crate::account::Account;
+use crate::connections::{self, Busy};
+use crate::flow::FlowLimits;
+use crate::query::Query;
+use crate::shares::make_room;
+
+const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
+/// A watch counts once more for this many bytes of its selectors, which stay in memory.
+const SELECTOR_BYTES_PER_WATCH: usize = 256;
+
+pub struct Client {
+    pub account: Arc<Account>,
+    connections: AtomicUsize,
+    streams: AtomicUsize,
+    /// When the requests so far would have ended at the allowed rate, in nanoseconds since the server's start.
+    due: AtomicU64,
+}
+
+/// Connections and streams of a client. Dropping it returns them.
+pub struct Usage {
+    client: Arc<Client>,
+    connections: u32,
+    streams: u32,
+}
+
+impl Drop for Usage {
+    fn drop(&mut self) {
+        self.client.connections.fetch_sub(self.connections as usize, Ordering::Relaxed);
+        self.client.streams.fetch_sub(self.streams as usize, Ordering::Relaxed);
+    }
+}
+
+/// What a stream holds until it ends.
+#[derive(Default)]
+pub struct StreamGuard {
+    pub usage: Option<Usage>,
+    pub busy: Option<Busy>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// By a keyed hash of the user's name and the pod or host.
+    clients: HashMap<u64, Arc<Client>, foldhash::fast::RandomState>,
+    accounts: HashMap<String, Weak<Account>>,
+}
+
+pub struct Clients {
+    limits: FlowLimits,
+    authorizer: Arc<Authorizer>,
+    started: Instant,
+    hasher: RandomState,
+    known: Mutex<Known>,
+}
+
+/// Administrators and the cluster's own components, whose load grows with the cluster.
+fn is_control_plane(user: &User) -> bool {
+    user.groups.iter().any(|group| group == MASTERS || group == "system:serviceaccounts:kube-system")
+        || matches!(user.name.as_str(), "system:kube-controller-manager" | "system:kube-scheduler")
+}
+
+/// Every change is compared with the selectors of a watch, so each further term or value counts like another watch.
+pub fn watch_weight(query: &Query<'_>) -> u32 {
+    let selectors = ["labelSelector", "fieldSelector"].map(|name| query.get(name).unwrap_or_default());
+    let weight = |text: &str| text.matches(',').count() + text.len() / SELECTOR_BYTES_PER_WATCH;
+    u32::try_from(1 + selectors.map(weight).iter().sum::<usize>()).unwrap_or(u32::MAX)
+}
+
+impl Clients {
+    pub fn new(limits: FlowLimits, authorizer: Arc<Authorizer>) -> Self {
+        Self { limits, authorizer, started: Instant::now(), hasher: RandomState::new(), known: Mutex::default() }
+    }
+
+    /// None: the user has no limits.
+    pub fn find(&self, user: &User, address: IpAddr) -> Option<Arc<Client>> {
+        if is_control_plane(user) {
+            return None;
+        }
+        let key = match user.extra.iter().find(|(key, _)| key == POD_UID) {
+            Some((_, pod)) => self.hasher.hash_one((&user.name, pod)),
+            None => self.hasher.hash_one((&user.name, connections::host(address))),
+        };
+        let mut known = self.known.lock();
+        if let Some(client) = known.clients.get(&key) {
+            return Some(client.clone());
+        }
+        let now = self.now();
+        make_room(&mut known.clients, |client| {
+            Arc::strong_count(client) > 1 || client.due.load(Ordering::Relaxed) > now
+        });
+        let account = known.accounts.get(&user.name).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let account = Arc::new(Account::new(&self.limits));
+            make_room(&mut known.accounts, |account| account.strong_count() > 0);
+            known.accounts.insert(user.name.clone(), Arc::downgrade(&account));
+            account
+        });
+        let client = Arc::new(Client { account, connections: 0.into(), streams: 0.into(), due: 0.into() });
+        known.clients.insert(key, client.clone());
+        Some(client)
+    }
+
+    /// Counts a request. Errors: 429 beyond the client's rate.
+    pub fn request(&self, client: &Client, user: &User) -> Result<(), Status> {
+        let FlowLimits { rate, burst, .. } = self.limits;
+        let (now, step) = (self.now(), 1_000_000_000 / u64::from(rate.max(1)));
+        let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * u64::from(burst));
+        match client.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next) {
+            Ok(_) => Ok(()),
+            Err(_) => self.exceeded(user, format_args!("{rate} requests per second")),
+        }
+    }
+
+    /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
+    /// Errors: 429 if the client has too many.
+    pub fn open(&self, client: &Arc<Client>, user: &User, connections: u32, streams: u32) -> Result<Usage, Status> {
+        let add = |count: &AtomicUsize, more: u32| count.fetch_add(more as usize, Ordering::Relaxed) + more as usize;
+        let open = (add(&client.connections, connections), add(&client.streams, streams));
+        let usage = Usage { client: client.clone(), connections, streams };
+        if connections > 0 {
+            let max = self.limits.connections.min(connections::files_max() / 8);
+            if open.0 > max {
+                self.exceeded(user, format_args!("{max} connections"))?;
+            }
+        }
+        if streams > 0 && open.1 > self.limits.streams {
+            self.exceeded(user, format_args!("{} watches and streams", self.limits.streams))?;
+        }
+        Ok(usage)
+    }
+
+    /// Users who may do everything are administrators, too. This is checked only at a limit, because it takes time.
+    fn exceeded(&self, user: &User, limit: std::fmt::Arguments<'_>) -> Result<(), Status> {
+        let target =
+            Target::Resource { group: "*", resource: "*", subresource: "", namespace: "", name: "", node_name: None };
+        match self.authorizer.authorize(user, &Attributes { verb: "*", target }) {
+            Decision::Denied(_) => {
+                Err(Status::too_many_requests(format!("the limit of {limit} for one client is reached"), 1))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_nanos() as u64
+    }
+}

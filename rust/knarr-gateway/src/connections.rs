@@ -1,0 +1,296 @@
+//! The open connections of a listener, and which one is closed when there are too many.
+//!
+//! A connection is anonymous until a request on it is authenticated. Anybody can open such connections, so a new one
+//! replaces the oldest, and none of them keeps a user out. Idle connections of users are closed only when no anonymous
+//! one is left.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::clients::Usage;
+
+/// A cluster of 130,000 nodes with three masters, twice over.
+const CONNECTIONS_MAX: usize = 100_000;
+/// Anonymous connections that every address may have. Each node keeps one for its health checks.
+const ANONYMOUS_PER_ADDRESS: u32 = 4;
+/// Further anonymous connections of all addresses that may stay open. Each can buffer 128 KiB of headers.
+const SURPLUS_MAX: usize = 4_096;
+/// There may be more that are younger than this, so that a crowd of nodes does not break its own handshakes.
+const SURPLUS_GRACE: Duration = Duration::from_secs(10);
+/// In a full server, a connection has this time to authenticate for each one that fits, up to [`GRACE_MAX`]. New ones
+/// wait in the kernel meanwhile.
+const GRACE_PER_CONNECTION: Duration = Duration::from_micros(250);
+const GRACE_MAX: Duration = Duration::from_secs(2);
+/// Connections of users that are checked for an idle one, for each new connection.
+const IDLE_SEARCH_MAX: usize = 256;
+
+/// The number of files that this process may open now.
+pub fn files_max() -> usize {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
+    // SAFETY: the pointer is to a live rlimit, which getrlimit(2) only writes.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+    }
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+}
+
+/// The number of connections to accept. The other files are for the store, webhooks and streams to nodes.
+pub fn capacity() -> usize {
+    let files = files_max();
+    (files - files / 6).saturating_sub(32).clamp(1, CONNECTIONS_MAX)
+}
+
+/// The part of an address that identifies a host. With IPv6, a host can use all addresses of its /64.
+pub fn host(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+/// The order in which connections are closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// Anonymous, and beyond the number that its address may have.
+    Surplus,
+    Anonymous,
+    Authenticated,
+}
+
+#[derive(Default)]
+struct State {
+    /// By rank and number.
+    open: [BTreeMap<u64, Arc<Connection>>; 3],
+    anonymous: HashMap<IpAddr, u32>,
+    count: u64,
+    /// Where the search for an idle connection continues.
+    searched: u64,
+}
+
+impl State {
+    fn len(&self) -> usize {
+        self.open.iter().map(BTreeMap::len).sum()
+    }
+
+    fn oldest(&self, rank: Rank) -> Option<&Arc<Connection>> {
+        self.open[rank as usize].values().next()
+    }
+
+    fn has_stale_surplus(&self) -> bool {
+        self.open[Rank::Surplus as usize].len() >= SURPLUS_MAX
+            && self.oldest(Rank::Surplus).is_some_and(|oldest| oldest.opened.elapsed() >= SURPLUS_GRACE)
+    }
+
+    fn idle(&mut self) -> Option<Arc<Connection>> {
+        let open = &self.open[Rank::Authenticated as usize];
+        for (number, connection) in open.range(self.searched..).chain(open.range(..self.searched)).take(IDLE_SEARCH_MAX)
+        {
+            self.searched = number + 1;
+            if connection.requests.load(Ordering::Relaxed) == 0 {
+                return Some(connection.clone());
+            }
+        }
+        None
+    }
+
+    /// Returns whether the connection was open.
+    fn remove(&mut self, connection: &Connection) -> bool {
+        let Some(rank) = self.open.iter_mut().position(|open| open.remove(&connection.number).is_some()) else {
+            return false;
+        };
+        if rank == Rank::Anonymous as usize
+            && let Some(count) = self.anonymous.get_mut(&connection.host)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.anonymous.remove(&connection.host);
+            }
+        }
+        true
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct Connections(Arc<Mutex<State>>);
+
+impl Connections {
+    /// Counts a new connection, and closes another one if there are too many. None: all others are in use.
+    pub async fn admit(&self, address: IpAddr, capacity: usize) -> Option<Open> {
+        let grace = GRACE_MAX.min(GRACE_PER_CONNECTION * capacity as u32);
+        loop {
+            let victim = {
+                let mut state = self.0.lock();
+                if state.len() < capacity && !state.has_stale_surplus() {
+                    return Some(self.insert(&mut state, host(address), Instant::now()));
+                }
+                let anonymous = state.oldest(Rank::Surplus).or(state.oldest(Rank::Anonymous)).cloned();
+                anonymous.or_else(|| state.idle())?
+            };
+            let left = grace.saturating_sub(victim.opened.elapsed());
+            if left.is_zero() {
+                self.0.lock().remove(&victim);
+                victim.task.get().inspect(|task| task.abort());
+                // Lets the task close its file.
+                tokio::task::yield_now().await;
+            } else {
+                // Others may authenticate or end meanwhile.
+                tokio::time::sleep(left.min(Duration::from_millis(5))).await;
+            }
+        }
+    }
+
+    fn insert(&self, state: &mut State, host: IpAddr, opened: Instant) -> Open {
+        state.count += 1;
+        let connection = Arc::new(Connection {
+            all: self.clone(),
+            number: state.count,
+            host,
+            opened,
+            requests: AtomicU32::new(0),
+            task: OnceLock::new(),
+            owner: OnceLock::new(),
+        });
+        let of_host = state.anonymous.entry(host).or_default();
+        let rank = if *of_host < ANONYMOUS_PER_ADDRESS { Rank::Anonymous } else { Rank::Surplus };
+        *of_host += u32::from(rank == Rank::Anonymous);
+        state.open[rank as usize].insert(connection.number, connection.clone());
+        Open(connection)
+    }
+}
+
+pub struct Connection {
+    all: Connections,
+    number: u64,
+    host: IpAddr,
+    opened: Instant,
+    /// Requests and streams in progress.
+    requests: AtomicU32,
+    task: OnceLock<AbortHandle>,
+    /// Set by the first authenticated request. It counts the connection for a client that has limits.
+    owner: OnceLock<Option<Usage>>,
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Connection({})", self.number)
+    }
+}
+
+impl Connection {
+    /// Names the task that is aborted to close the connection.
+    pub(crate) fn served_by(&self, task: AbortHandle) {
+        self.task.get_or_init(|| task);
+    }
+
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.owner.get().is_some()
+    }
+
+    pub(crate) fn authenticate(self: &Arc<Self>, owner: Option<Usage>) {
+        if self.owner.set(owner).is_ok() {
+            let mut state = self.all.0.lock();
+            if state.remove(self) {
+                state.open[Rank::Authenticated as usize].insert(self.number, self.clone());
+            }
+        }
+    }
+
+    pub(crate) fn busy(self: &Arc<Self>) -> Busy {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        Busy(self.clone())
+    }
+
+    /// The connection now carries another protocol, and is never idle again.
+    pub(crate) fn upgraded(&self) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Counts a connection for as long as it lives. It belongs to the socket, which outlives its task after an upgrade.
+pub struct Open(pub Arc<Connection>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.all.0.lock().remove(&self.0);
+    }
+}
+
+/// A request or stream in progress on a connection.
+pub struct Busy(Arc<Connection>);
+
+impl Drop for Busy {
+    fn drop(&mut self) {
+        self.0.requests.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_open(open: &Open) -> bool {
+        open.0.all.0.lock().open.iter().any(|all| all.contains_key(&open.0.number))
+    }
+
+    async fn admit(all: &Connections, host: u8, capacity: usize) -> Open {
+        all.admit([10, 0, 0, host].into(), capacity).await.expect("room")
+    }
+
+    #[tokio::test]
+    async fn anonymous_connections_of_one_address_replace_only_each_other() {
+        let all = Connections::default();
+        let (health_check, user) = (admit(&all, 1, 20).await, admit(&all, 2, 20).await);
+        user.0.authenticate(None);
+        let mut crowd = Vec::new();
+        for _ in 0..50 {
+            crowd.push(admit(&all, 2, 20).await);
+        }
+        assert!(is_open(&health_check) && is_open(&user) && is_open(&crowd[49]));
+        assert_eq!(crowd.iter().filter(|open| is_open(open)).count(), 20 - 2);
+        drop((crowd, health_check, user));
+        let state = all.0.lock();
+        assert_eq!((state.len(), state.anonymous.len()), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn only_old_connections_are_closed_while_the_server_has_room() {
+        let all = Connections::default();
+        let long_ago = Instant::now().checked_sub(SURPLUS_GRACE).expect("the machine has run for ten seconds");
+        let insert = |opened| all.insert(&mut all.0.lock(), [10, 0, 0, 1].into(), opened);
+        let old: Vec<_> = (0..6).map(|_| insert(long_ago)).collect();
+        let young: Vec<_> = (0..SURPLUS_MAX + 10).map(|_| insert(Instant::now() + 100 * SURPLUS_GRACE)).collect();
+        admit(&all, 1, CONNECTIONS_MAX).await;
+        assert_eq!(old.iter().map(is_open).collect::<Vec<_>>(), [true, true, true, true, false, false]);
+        assert!(young.iter().all(is_open));
+    }
+
+    #[tokio::test]
+    async fn a_full_server_closes_anonymous_then_idle_connections_and_never_busy_ones() {
+        let all = Connections::default();
+        let (busy, idle, anonymous) = (admit(&all, 1, 3).await, admit(&all, 2, 3).await, admit(&all, 3, 3).await);
+        busy.0.authenticate(None);
+        idle.0.authenticate(None);
+        let _watch = busy.0.busy();
+        let mut later = Vec::new();
+        for open in [[true, true, false], [true, false, false]] {
+            let new = admit(&all, 4, 3).await;
+            new.0.authenticate(None);
+            later.push((new.0.busy(), new));
+            assert_eq!([&busy, &idle, &anonymous].map(is_open), open);
+        }
+        assert!(all.admit([10, 0, 0, 5].into(), 3).await.is_none());
+    }
+
+    #[test]
+    fn a_host_is_an_ipv4_address_or_an_ipv6_network() {
+        let of = |text: &str| host(text.parse().expect("an address")).to_string();
+        assert_eq!([of("::ffff:10.0.0.1"), of("fd00:1:2:3:4::5")], ["10.0.0.1", "fd00:1:2:3::"]);
+    }
+}

@@ -1,0 +1,158 @@
+//! Goal: a client beyond one of its limits gets a 429 that names it, and others are served. Method: a gateway with small
+//! limits, and users who may use ConfigMaps.
+
+#![allow(clippy::expect_used, clippy::unwrap_used)]
+
+mod support;
+
+use std::time::Duration;
+
+use http::Response;
+use hyper::body::Incoming;
+use knarr_gateway::flow::FlowLimits;
+use support::{Client, World, next_piece, text};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+/// A server and its users `busy` and `other`. The user `root` may do everything.
+async fn world(limits: FlowLimits) -> (World, Client, Client) {
+    let world = World::start("127.0.0.1:0", FlowLimits { wait: Duration::from_millis(20), ..limits });
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    for (name, resource) in [("busy", "configmaps"), ("other", "configmaps"), ("root", "*")] {
+        let metadata = format!(r#""metadata":{{"name":"{name}"}}"#);
+        let role =
+            format!(r#"{{{metadata},"rules":[{{"apiGroups":["*"],"resources":["{resource}"],"verbs":["*"]}}]}}"#);
+        let binding = format!(
+            r#"{{{metadata},"subjects":[{{"kind":"User","name":"{name}"}}],"roleRef":{{"kind":"ClusterRole","name":"{name}"}}}}"#
+        );
+        for (plural, body) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+            assert_eq!(world.admin().ask("POST", &format!("{rbac}/{plural}"), &[JSON], &body).await.0, 201);
+        }
+    }
+    let (busy, other) = (user(&world, "busy"), user(&world, "other"));
+    (world, busy, other)
+}
+
+fn user(world: &World, name: &str) -> Client {
+    world.client(Some(&world.pki.client(name, &[])))
+}
+
+/// Repeats a request until it gets this code, because the server notices a closed or stalled request a little later.
+async fn until(code: u16, request: impl AsyncFn() -> Response<Incoming>) -> Response<Incoming> {
+    for _ in 0..3_000 {
+        let response = request().await;
+        if response.status() == code {
+            return response;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("no response had the code {code}");
+}
+
+async fn assert_rejected(response: Response<Incoming>, limit: &str) {
+    assert_eq!(response.status(), 429);
+    assert_eq!(response.headers()["retry-after"], "1");
+    let body = text(response).await;
+    assert!(body.contains(&format!("the limit of {limit}")), "{body}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_of_a_client_are_limited() {
+    let (world, busy, other) = world(FlowLimits { streams: 2, ..FlowLimits::default() }).await;
+    let watch =
+        async |client: &Client, query: &str| client.response("GET", &format!("{MAPS}?watch=1{query}"), &[], "").await;
+    let open = [watch(&busy, "").await, watch(&busy, "").await];
+    assert_eq!(open.each_ref().map(Response::status), [200, 200]);
+    assert_rejected(watch(&busy, "").await, "2 watches and streams for one client").await;
+    assert_eq!(busy.ask("GET", MAPS, &[], "").await.0, 200);
+    assert_rejected(watch(&other, "&labelSelector=a,b,c").await, "2 watches").await;
+    assert_eq!(watch(&other, "&labelSelector=a,b").await.status(), 200);
+    for administrator in [world.admin(), user(&world, "root")] {
+        assert_eq!(watch(&administrator, "&labelSelector=a,b,c").await.status(), 200);
+    }
+    drop(open);
+    until(200, async || watch(&busy, "&labelSelector=a,b").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_of_a_client_are_limited() {
+    let (_world, busy, other) = world(FlowLimits { connections: 1, ..FlowLimits::default() }).await;
+    let mut first = busy.h2().await;
+    assert_eq!(first.send_request(busy.request("GET", MAPS, &[], "")).await.unwrap().status(), 200);
+    assert_rejected(busy.response("GET", MAPS, &[], "").await, "1 connections for one client").await;
+    assert_eq!(first.send_request(busy.request("GET", MAPS, &[], "")).await.unwrap().status(), 200);
+    assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
+    drop(first);
+    until(200, async || busy.response("GET", MAPS, &[], "").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rate_of_a_client_is_limited() {
+    let (world, busy, other) = world(FlowLimits { rate: 1, burst: 3, ..FlowLimits::default() }).await;
+    for _ in 0..3 {
+        assert_eq!(busy.ask("GET", MAPS, &[], "").await.0, 200);
+    }
+    let rejected = until(429, async || busy.response("GET", MAPS, &[], "").await).await;
+    assert_rejected(rejected, "1 requests per second for one client").await;
+    assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
+    for _ in 0..10 {
+        assert_eq!(world.admin().ask("GET", MAPS, &[], "").await.0, 200);
+    }
+    until(200, async || busy.response("GET", MAPS, &[], "").await).await;
+}
+
+/// Starts a request whose body never arrives. The server asks for the body once it has counted the request.
+async fn stalled_upload(client: &Client, query: &str, bytes: usize) -> impl AsyncReadExt + Unpin + use<> {
+    let mut stream = client.tls(b"http/1.1").await;
+    let head =
+        format!("POST {MAPS}{query} HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: {bytes}\r\n\r\n");
+    stream.write_all(head.as_bytes()).await.unwrap();
+    let mut response = [0; 25];
+    stream.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 100 Continue\r\n\r\n");
+    stream
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_bodies_use_only_their_users_share() {
+    let (_world, busy, other) = world(FlowLimits { requests: 2, body_bytes: 100_000, ..FlowLimits::default() }).await;
+    let _large = stalled_upload(&busy, "", 80_000).await;
+    let body = format!(r#"{{"metadata":{{"name":"a"}},"data":{{"a":"{}"}}}}"#, "x".repeat(40_000));
+    assert_rejected(busy.response("POST", MAPS, &[JSON], &body).await, "100000 bytes of request bodies").await;
+    let _small = stalled_upload(&busy, "", 10).await;
+    assert_rejected(busy.response("GET", MAPS, &[], "").await, "2 requests in progress for one user").await;
+    assert_eq!(other.ask("POST", MAPS, &[JSON], &body).await.0, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_body_ends_with_the_timeout() {
+    let (_world, busy, _) = world(FlowLimits::default()).await;
+    let mut response = [0; 12];
+    stalled_upload(&busy, "?timeout=1s", 10).await.read_exact(&mut response).await.unwrap();
+    assert_eq!(&response, b"HTTP/1.1 504");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_events_keep_their_place_in_a_watch() {
+    let (_world, busy, _) = world(FlowLimits::default()).await;
+    let create = async |number: usize| {
+        let text = "x".repeat([100_000, 10, 50_000][number % 3]);
+        let body = format!(r#"{{"metadata":{{"name":"m{number}"}},"data":{{"a":"{text}"}}}}"#);
+        assert_eq!(busy.ask("POST", MAPS, &[JSON], &body).await.0, 201);
+    };
+    for number in 0..5 {
+        create(number).await;
+    }
+    let mut watch = busy.response("GET", &format!("{MAPS}?watch=1"), &[], "").await;
+    for number in 5..9 {
+        create(number).await;
+    }
+    let mut events = String::new();
+    while events.matches('\n').count() < 9 {
+        events += &next_piece(&mut watch).await;
+    }
+    let name = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["object"]["metadata"]["name"].clone();
+    assert_eq!(events.lines().map(name).collect::<Vec<_>>(), (0..9).map(|n| format!("m{n}")).collect::<Vec<_>>());
+}
