@@ -18,6 +18,10 @@ const QUEUED_MAX: usize = 2_000;
 const WRITE_BYTES_MAX: u32 = 2 << 20;
 /// After a user's requests have computed for this long on the I/O threads, all other work gets a turn.
 const SLICE_NANOSECONDS: u64 = 1_000_000;
+/// A request that computes for this long was expensive, although it did not look so.
+const SLOW_STEP: Duration = Duration::from_millis(10);
+/// For this time, the user's further requests count as expensive.
+const SLOW_SECONDS: u64 = 30;
 
 pub struct Account {
     requests: Arc<Pool>,
@@ -27,6 +31,9 @@ pub struct Account {
     /// Nanoseconds since the last pause.
     computed: AtomicU64,
     pause: tokio::sync::Mutex<()>,
+    created: Instant,
+    /// In seconds since then.
+    slow_until: AtomicU64,
 }
 
 struct Queued<'a>(&'a AtomicUsize);
@@ -46,6 +53,8 @@ impl Account {
             write_bytes: Pool::new(WRITE_BYTES_MAX),
             computed: AtomicU64::new(0),
             pause: tokio::sync::Mutex::new(()),
+            created: Instant::now(),
+            slow_until: AtomicU64::new(0),
         }
     }
 
@@ -75,6 +84,19 @@ impl Account {
         self.write_bytes.take(units(bytes)).await
     }
 
+    /// Whether a recent request of the user has kept an I/O thread busy for long.
+    pub fn is_slow(&self) -> bool {
+        let until = self.slow_until.load(Ordering::Relaxed);
+        until > 0 && self.created.elapsed().as_secs() < until
+    }
+
+    fn charge(&self, step: Duration) {
+        self.computed.fetch_add(step.as_nanos() as u64, Ordering::Relaxed);
+        if step >= SLOW_STEP {
+            self.slow_until.store(self.created.elapsed().as_secs() + SLOW_SECONDS, Ordering::Relaxed);
+        }
+    }
+
     /// Waits until everything else that is ready has run, once for each slice that the user has used.
     async fn take_turn(&self) {
         let _first = self.pause.lock().await;
@@ -101,7 +123,7 @@ pub async fn in_turns<F: Future>(account: Option<&Account>, mut work: Pin<&mut F
         }
         let began = Instant::now();
         let polled: Poll<F::Output> = work.as_mut().poll(cx);
-        account.computed.fetch_add(began.elapsed().as_nanos() as u64, Ordering::Relaxed);
+        account.charge(began.elapsed());
         polled
     })
     .await
@@ -132,6 +154,15 @@ mod tests {
         let before_other = tokio::spawn(async move { seen.load(Ordering::Relaxed) }).await.expect("no panic");
         futures_util::future::join_all(requests).await;
         assert_eq!((before_other, done.load(Ordering::Relaxed)), (1, 20));
+    }
+
+    #[test]
+    fn only_a_long_step_makes_a_user_slow() {
+        let account = Account::new(&FlowLimits::default());
+        (0..100).for_each(|_| account.charge(SLOW_STEP / 2));
+        assert!(!account.is_slow());
+        account.charge(SLOW_STEP);
+        assert!(account.is_slow());
     }
 
     #[tokio::test]

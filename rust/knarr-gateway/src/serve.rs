@@ -436,7 +436,9 @@ impl Gateway {
             Some(account) if request.verb.mutates() => Some(account.write(bytes).await),
             _ => None,
         };
-        let response = if offload::is_expensive(&self.machinery, call.info, &request, bytes) {
+        // A request that decodes nothing is never the slow one.
+        let suspect = bytes > 0 && account(&call.client).is_some_and(Account::is_slow);
+        let response = if suspect || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
         } else {
             Box::pin(self.machinery.handle(request)).await
@@ -533,7 +535,8 @@ impl Gateway {
         };
         let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
         let expensive = offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body)
-            || call.info.resource.as_ref().is_some_and(evaluates);
+            || call.info.resource.as_ref().is_some_and(evaluates)
+            || account(&call.client).is_some_and(Account::is_slow);
         let response = if expensive {
             self.offload.run(&call.user.name, handler.call(request)).await
         } else {
