@@ -28,6 +28,8 @@ PARTS = {
     "job": "bench.job:measure",
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",
+    "scaling": "bench.limits.scaling:measure",
+    "isolation": "bench.limits.isolation:measure",
     "install": "bench.install:measure",
 }
 """The name of a section to the function that measures it: (empty directory) -> list of figures."""

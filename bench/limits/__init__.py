@@ -1,0 +1,1 @@
+"""What large and expensive requests cost: the server (`scaling`), and its other users (`isolation`)."""

@@ -1,0 +1,112 @@
+"""The server's CPU time for a request, and for one with ten times the input.
+
+usage: python -m bench.limits.scaling [--peer] [PART_OF_A_NAME]
+
+Prints a line for each shape, and last all of them as JSON. Exits with 1 if a shape grows more than 25-fold.
+"""
+
+from __future__ import annotations
+
+import argparse
+import http.client
+import json
+import statistics
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from bench.limits.api import Session, User
+from bench.limits.fields import generated
+from bench.limits.shapes import NAMESPACE, SHAPES, Shape
+from bench.peer import Peer
+from bench.processes import exit_on_sigterm
+from bench.results import Figure
+from bench.sides import Knarr, Side
+
+ITEMS = 500
+ROUNDS = 3
+# Sorting and the processor's caches make linear work grow by up to 20; quadratic work grows by up to 100.
+GROWTH_MAX = 25
+
+
+@dataclass(frozen=True)
+class Growth:
+    shape: str
+    code: int
+    small_ms: float
+    large_ms: float
+
+    @property
+    def factor(self) -> float:
+        return self.large_ms / self.small_ms
+
+
+def cpu_ms(pids: list[int]) -> float:
+    """By the processes' CPU clocks (clock_getcpuclockid(3)), which include threads that have ended."""
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids) * 1000
+
+
+def cost(session: Session, pids: list[int], shape: Shape, name: str, items: int) -> tuple[int, float]:
+    """The response's code, and the least CPU time of some rounds, because the server also does other work."""
+    *setup, request = shape(name, items)
+    for step in setup:
+        session.require(step)
+    rounds = []
+    for _ in range(ROUNDS):
+        before = cpu_ms(pids)
+        code, body = session.send(request)
+        if not code:
+            raise RuntimeError(f"{request.method} {request.path[:200]}: {body!r}")
+        rounds.append(cpu_ms(pids) - before)
+    return code, min(rounds)
+
+
+def growths(side: Side, only: str = "") -> Iterator[Growth]:
+    http.client._MAXHEADERS = 1_000  # type: ignore[attr-defined]  # each warning is a header
+    session, pids = Session(User(side.address, side.port, side.pki)), side.serving()
+    session.tenant(NAMESPACE)
+    for number, (label, shape) in enumerate((generated(session) | SHAPES).items()):
+        if only in label:
+            _, small = cost(session, pids, shape, f"small{number}", ITEMS)
+            code, large = cost(session, pids, shape, f"large{number}", 10 * ITEMS)
+            yield Growth(label, code, small, large)
+    session.close()
+
+
+def measure(directory: Path) -> list[Figure]:
+    with Knarr(directory / "cluster").running() as side:
+        found = list(growths(side))
+    factors = [one.factor for one in found]
+    rows = [
+        ("shapes of requests", "", float(len(found))),
+        ("CPU time for ten times the input, median", "times", statistics.median(factors)),
+        ("CPU time for ten times the input, worst", "times", max(factors)),
+    ]
+    return [Figure(label, unit, {side.name: value}) for label, unit, value in rows]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--peer", action="store_true", help="measure kube-apiserver")
+    parser.add_argument("only", nargs="?", default="")
+    arguments = parser.parse_args()
+    found = []
+    exit_on_sigterm()
+    with tempfile.TemporaryDirectory(prefix="knarr-scaling-") as directory:
+        side = (Peer if arguments.peer else Knarr)(Path(directory) / "cluster")
+        with side.running():
+            for one in growths(side, arguments.only):
+                found.append(one)
+                print(
+                    f"{one.small_ms:7.1f} ms {one.large_ms:8.1f} ms {one.factor:5.0f}x {one.code} {one.shape}",
+                    flush=True,
+                )
+    print(json.dumps([asdict(one) for one in found]))
+    return int(any(one.factor > GROWTH_MAX for one in found))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
