@@ -55,7 +55,11 @@ NAMES = (
 __all__ = ["NAMES", "load"]
 
 
-@earlier_form(lambda names=None: load(names))
+def _load_names(names: Iterable[str] | None = None) -> list[Controller]:
+    return load(names)
+
+
+@earlier_form(_load_names)
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
     """The declarations of these controllers (None: all). Controllers that are not knarr's own are given as
     declarations. Raises ValueError for an unknown name."""

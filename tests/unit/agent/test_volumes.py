@@ -147,7 +147,9 @@ def test_fs_group_owns_and_may_read(tmp_path: Path) -> None:
 def test_an_empty_dir_in_memory_keeps_the_mode_of_a_tmpfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Sticky, so that users of a volume cannot delete each other's files. subPaths inherit it."""
     monkeypatch.setattr("knarr.agent.mounts.mount", lambda *_, **__: None)
-    made = context(tmp_path, SOURCES, {"name": "e", "emptyDir": {"medium": "Memory"}}, securityContext={"fsGroup": 0})
+    made = context(
+        tmp_path, SOURCES, {"name": "e", "emptyDir": {"medium": "Memory"}}, securityContext={"fsGroup": os.getgid()}
+    )
     setup(dataclasses.replace(made, mounts=True))
     path = tmp_path / "u/volumes/kubernetes.io~empty-dir/e"
     assert stat.S_IMODE(path.stat().st_mode) == 0o3777
