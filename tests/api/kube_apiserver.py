@@ -44,7 +44,7 @@ def kube_apiserver(directory: Path) -> Iterator[Target]:
             "tls-cert-file": keys / "apiserver.crt",
             "tls-private-key-file": keys / "apiserver.key",
             "client-ca-file": keys / "ca.crt",
-            "service-account-key-file": keys / "apiserver.key",
+            "service-account-key-file": keys / "apiserver.crt",
             "service-account-signing-key-file": keys / "apiserver.key",
             "service-account-issuer": "https://kubernetes.default.svc.cluster.local",
             "service-cluster-ip-range": "10.96.0.0/16",
@@ -56,7 +56,8 @@ def kube_apiserver(directory: Path) -> Iterator[Target]:
             with closing(Target(config.paths.admin_kubeconfig, directory, foreign=True)) as target:
 
                 def is_ready() -> bool:
-                    assert process.poll() is None, (directory / "log").read_text()[-2000:]
+                    if process.poll() is not None:
+                        raise RuntimeError(f"kube-apiserver ended: {(directory / 'log').read_text()[-2000:]}")
                     with suppress(OSError):
                         return target.http("GET", "/readyz").code == 200
                     return False
