@@ -16,8 +16,35 @@ use crate::{Error, Value};
 /// stack, because each level needs some 300 bytes.
 pub const DEPTH_MAX: usize = 512;
 
+/// The maximum nesting of a stored object. Earlier releases stored objects that nest deeper than their requests did:
+/// managedFields are five levels deeper than the fields, and protobuf messages may contain JSON.
+const STORED_DEPTH_MAX: usize = 2 * DEPTH_MAX + 8;
+
 /// The maximum number of reported duplicates, as in sigs.k8s.io/json.
 pub const DUPLICATES_MAX: usize = 100;
+
+/// The paths of a document's duplicate keys, each once. The work is limited, because a short duplicate may have a long
+/// path.
+#[derive(Default)]
+pub(crate) struct Duplicates {
+    pub paths: Vec<String>,
+    written_bytes: usize,
+}
+
+impl Duplicates {
+    /// After this many bytes of paths, further duplicates are not reported.
+    const WRITTEN_BYTES_MAX: usize = 1 << 20;
+
+    pub fn add(&mut self, path: impl FnOnce() -> String) {
+        if self.paths.len() < DUPLICATES_MAX && self.written_bytes < Self::WRITTEN_BYTES_MAX {
+            let path = path();
+            self.written_bytes += path.len();
+            if !self.paths.contains(&path) {
+                self.paths.push(path);
+            }
+        }
+    }
+}
 
 /// The result of parsing a document.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -47,10 +74,14 @@ pub fn parse(input: &[u8]) -> Result<Parsed, Error> {
     parsed.map_err(|error| *error)
 }
 
-/// The object without metadata.managedFields, which takes a quarter less time for a typical Pod. For text that was
-/// written by [`write`].
+/// Parses the text of a stored object, which was written by [`write`].
+pub(crate) fn stored(text: &str) -> Result<Value, Error> {
+    Ok(read::Reader::stored(text).document().map_err(|error| *error)?.value)
+}
+
+/// [`stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
 pub(crate) fn without_owners(text: &str) -> Result<Value, Error> {
-    Ok(read::Reader::new(text).without_owners().document().map_err(|error| *error)?.value)
+    Ok(read::Reader::stored(text).without_owners().document().map_err(|error| *error)?.value)
 }
 
 /// [`parse`] for callers that ignore duplicates.

@@ -176,19 +176,17 @@ pub fn translate(pattern: &str) -> String {
 
 /// The length of `:alpha:]` after a bracket.
 fn named_class(rest: &[char]) -> Option<usize> {
-    let end = rest.windows(2).position(|two| two == [':', ']'])?;
-    (rest.first() == Some(&':') && end > 1 && rest[1..end].iter().all(|c| c.is_ascii_alphabetic() || *c == '^'))
-        .then_some(end + 2)
+    let name = rest.strip_prefix(&[':'])?;
+    let length = name.iter().take_while(|c| c.is_ascii_alphabetic() || **c == '^').count();
+    (length > 0 && name[length..].starts_with(&[':', ']'])).then_some(length + 3)
 }
 
 /// Whether a brace is followed by `2}`, `2,}` or `2,3}`.
 fn repeats(rest: &[char]) -> bool {
-    let Some(end) = rest.iter().position(|c| *c == '}') else { return false };
-    let digits = |part: &[char]| part.iter().all(char::is_ascii_digit);
-    match rest[..end].iter().position(|c| *c == ',') {
-        Some(comma) => comma > 0 && digits(&rest[..comma]) && digits(&rest[comma + 1..end]),
-        None => end > 0 && digits(&rest[..end]),
-    }
+    let digits = |part: &[char]| part.iter().take_while(|c| c.is_ascii_digit()).count();
+    let (least, rest) = rest.split_at(digits(rest));
+    let rest = rest.strip_prefix(&[',']).map_or(rest, |most| &most[digits(most)..]);
+    !least.is_empty() && rest.first() == Some(&'}')
 }
 
 /// Writes what follows a backslash; returns the position after it.
@@ -258,6 +256,12 @@ mod tests {
             assert_eq!(error(pattern), None, "{pattern}");
             assert_eq!(Pattern::new(pattern).is_match(text), expected, "{pattern} {text}");
         }
+    }
+
+    #[test]
+    fn a_million_braces_or_brackets_are_translated() {
+        assert!(translate(&"{".repeat(1_000_000)) == "\\{".repeat(1_000_000));
+        assert!(translate(&"[".repeat(1_000_001)) == "[".to_owned() + &"\\[".repeat(1_000_000));
     }
 
     #[test]

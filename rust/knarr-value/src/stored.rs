@@ -280,7 +280,8 @@ impl<'a> StoredRef<'a> {
 
     /// [`to_value`].
     pub fn to_value(&self, revision: impl Display) -> Result<Value> {
-        json::from_slice(&self.to_json(revision)).map_err(|_| Error::Stored("not JSON"))
+        let text = String::from_utf8(self.to_json(revision)).map_err(|_| Error::Stored("not UTF-8"))?;
+        json::stored(&text).map_err(|_| Error::Stored("not JSON"))
     }
 }
 

@@ -48,6 +48,11 @@ impl Timestamp {
         Parser { text, at: 0 }.run()
     }
 
+    /// Whether its year in UTC is from 0 to 9999. Otherwise its text cannot be parsed again.
+    pub fn is_rfc3339(&self) -> bool {
+        (-62_167_219_200..=253_402_300_799).contains(&self.seconds)
+    }
+
     /// `2024-01-02T03:04:05Z`, the format of `metav1.Time`, which drops the fraction.
     pub fn rfc3339(&self) -> Str {
         let (year, month, day) = civil(self.seconds.div_euclid(86_400));

@@ -1,6 +1,6 @@
 //! The reader: a recursive descent parser over valid UTF-8.
 
-use super::{DEPTH_MAX, DUPLICATES_MAX, Parsed};
+use super::{DEPTH_MAX, Duplicates, Parsed, STORED_DEPTH_MAX};
 use crate::map::SMALL_MAX;
 use crate::{Error, Map, Str, Value};
 use std::borrow::Cow;
@@ -103,7 +103,8 @@ pub(super) struct Reader<'t> {
     bytes: &'t [u8],
     at: usize,
     depth: usize,
-    duplicates: Vec<String>,
+    depth_max: usize,
+    duplicates: Duplicates,
     /// The values of all open containers, one after the other, then empty slots. A value is written directly into its
     /// slot, because copying something that was just written stalls the processor. When its container ends, it takes
     /// its values from here with one allocation of the right size.
@@ -121,11 +122,16 @@ impl<'t> Reader<'t> {
             bytes: text.as_bytes(),
             at: 0,
             depth: 0,
-            duplicates: Vec::new(),
+            depth_max: DEPTH_MAX,
+            duplicates: Duplicates::default(),
             slots: Vec::new(),
             used: 0,
             without_owners: false,
         }
+    }
+
+    pub(super) fn stored(text: &'t str) -> Self {
+        Reader { depth_max: STORED_DEPTH_MAX, ..Self::new(text) }
     }
 
     /// Leaves out metadata.managedFields, without checking its text.
@@ -140,7 +146,7 @@ impl<'t> Reader<'t> {
             return Err(self.unexpected("after top-level value"));
         }
         let (_, value) = self.slots.swap_remove(root);
-        Ok(Parsed { value, duplicates: self.duplicates, repeated: Vec::new() })
+        Ok(Parsed { value, duplicates: self.duplicates.paths, repeated: Vec::new() })
     }
 
     /// Skips blanks, and returns the byte after them.
@@ -229,7 +235,7 @@ impl<'t> Reader<'t> {
 
     #[inline]
     fn nested(&mut self, read: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        if self.depth == DEPTH_MAX {
+        if self.depth == self.depth_max {
             return Err(Error::TooDeep.into());
         }
         self.depth += 1;
@@ -337,13 +343,11 @@ impl<'t> Reader<'t> {
 
     #[cold]
     fn duplicate(&mut self, trail: &Trail<'_>) {
-        if self.duplicates.len() < DUPLICATES_MAX {
+        self.duplicates.add(|| {
             let mut path = String::new();
             trail.write(&self.slots, &mut path);
-            if !self.duplicates.contains(&path) {
-                self.duplicates.push(path);
-            }
-        }
+            path
+        });
     }
 
     /// Parses the rest of a string after its opening quote.

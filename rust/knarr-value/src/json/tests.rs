@@ -82,6 +82,23 @@ fn duplicates_are_reported_by_path_and_the_last_wins() {
 }
 
 #[test]
+fn duplicates_below_a_long_key_are_reported_up_to_a_limit() {
+    let key = "k".repeat(600_000);
+    let text = format!(r#"{{"{key}":{{"a":1,"a":1,"b":1,"b":1,"c":1{}}}}}"#, r#","c":1"#.repeat(100_000));
+    let parsed = parse(text.as_bytes()).unwrap();
+    let ends: Vec<&str> = parsed.duplicates.iter().map(|path| &path[key.len()..]).collect();
+    assert_eq!(ends, [".a", ".b"]);
+}
+
+#[test]
+fn a_stored_object_may_nest_deeper_than_a_request() {
+    let object = crate::value!({"data": (0..DEPTH_MAX + 5).fold(Value::Null, |inner, _| Value::List(vec![inner]))});
+    let record = crate::stored::of_value("v1", &object, &[]);
+    assert!(crate::stored::to_value(&record, 1).unwrap().get("data") == object.get("data"));
+    assert!(crate::stored::to_value_without_owners(&record, 1).is_ok());
+}
+
+#[test]
 fn depth_is_bounded() {
     let nested = |n: usize| [vec![b'['; n], vec![b']'; n]].concat();
     assert!(parse(&nested(DEPTH_MAX)).is_ok());

@@ -9,9 +9,6 @@ use crate::{Error, Map, Result, Str, TypeId, TypeTable, Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-/// The years that metav1.Time supports in JSON: 1 to 9999.
-const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
-
 struct Decoder<'t> {
     types: &'t TypeTable,
     unknown: UnknownFields,
@@ -265,7 +262,7 @@ fn time(bytes: &[u8], micro: bool) -> Result<Value> {
             _ => r.skip(kind)?,
         }
     }
-    if !SECONDS.contains(&t.seconds) {
+    if !t.is_rfc3339() {
         return Err(wire::bad("year outside of range [0,9999]"));
     }
     Ok(Value::Str(if micro { t.rfc3339_micros() } else { t.rfc3339() }))

@@ -1,7 +1,7 @@
 //! The reader.
 
 use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
-use crate::json::{DEPTH_MAX, DUPLICATES_MAX};
+use crate::json::{DEPTH_MAX, DUPLICATES_MAX, Duplicates};
 use crate::{Error, Map, Parsed, Str, Value, json};
 use base64::Engine;
 use granit_parser::{Event, Parser, ScalarStyle, Span, StrInput};
@@ -15,7 +15,7 @@ struct Reader<'t> {
     /// Completed anchored values and their sizes; ids are unique within a stream.
     anchors: HashMap<usize, (Value, usize)>,
     path: Vec<String>,
-    duplicates: Vec<String>,
+    duplicates: Duplicates,
     repeated: Vec<(usize, String)>,
     /// Bytes stored for anchors and added by aliases.
     copied: usize,
@@ -27,11 +27,13 @@ fn wrong(message: impl Into<String>, span: &Span) -> Error {
 }
 
 pub(super) fn documents(text: &str) -> Result<Vec<Parsed>, Error> {
+    // One more, so that the error is the reader's own.
+    let options = granit_parser::options! { flow_nesting_limit: DEPTH_MAX + 1, block_nesting_limit: DEPTH_MAX + 1 };
     let mut r = Reader {
-        parser: Parser::new_from_str(text),
+        parser: Parser::new_from_str_with_options(text, options),
         anchors: HashMap::new(),
         path: Vec::new(),
-        duplicates: Vec::new(),
+        duplicates: Duplicates::default(),
         repeated: Vec::new(),
         copied: 0,
         copied_max: COPIED_BYTES_BASE + COPIED_BYTES_PER_BYTE * text.len(),
@@ -42,7 +44,7 @@ pub(super) fn documents(text: &str) -> Result<Vec<Parsed>, Error> {
             Event::StreamStart | Event::StreamEnd | Event::DocumentStart(..) | Event::DocumentEnd => {}
             event => {
                 let (value, _) = r.node(event, &span, 0)?;
-                let duplicates = std::mem::take(&mut r.duplicates);
+                let duplicates = std::mem::take(&mut r.duplicates).paths;
                 let repeated = std::mem::take(&mut r.repeated);
                 if !value.is_null() {
                     out.push(Parsed { value, duplicates, repeated });
@@ -91,7 +93,7 @@ impl<'t> Reader<'t> {
 
     /// Parses the node that an event begins; returns whether it was the merge key `<<`.
     fn node(&mut self, event: Event<'t>, span: &Span, depth: usize) -> Result<(Value, bool), Error> {
-        if depth == DEPTH_MAX {
+        if depth == DEPTH_MAX && matches!(event, Event::SequenceStart(..) | Event::MappingStart(..)) {
             return Err(Error::TooDeep);
         }
         let (value, anchor) = match event {
@@ -162,21 +164,18 @@ impl<'t> Reader<'t> {
                     _ => return Err(wrong("map merge requires map or sequence of maps as the value", &value_span)),
                 }
             } else if map.insert(key, value).is_some() {
-                let path = self.path.concat();
                 if self.repeated.len() < DUPLICATES_MAX {
                     let key = self.path.last().map_or("", |key| key.trim_start_matches('.'));
                     self.repeated.push((key_span.start.line(), key.to_owned()));
                 }
-                if self.duplicates.len() < DUPLICATES_MAX && !self.duplicates.contains(&path) {
-                    self.duplicates.push(path);
-                }
+                self.duplicates.add(|| self.path.concat());
             }
             self.path.pop();
         }
-        for source in merged {
-            for (k, v) in source.as_map().into_iter().flatten() {
-                if !map.contains_key(k) {
-                    map.insert(k.clone(), v.clone());
+        for mut source in merged {
+            for (k, v) in std::mem::take(source.make_map()) {
+                if !map.contains_key(&k) {
+                    map.insert(k, v);
                 }
             }
         }

@@ -169,6 +169,34 @@ text: |
     assert_eq!(one(expected), v);
 }
 
+/// go-yaml's order has cycles among such keys.
+#[test]
+fn keys_that_mix_digits_and_letters_are_all_written() {
+    for count in [30, 100, 1000] {
+        let keys = (1..count).map(|n: u32| (format!("{:x}", n.wrapping_mul(2_654_435_761) >> 20), Value::Null));
+        let map = Value::Map(keys.collect());
+        assert_eq!(one(&to_string(&map)), map);
+    }
+}
+
+#[test]
+fn a_long_key_is_written_after_a_question_mark() {
+    let key = "k".repeat(2000);
+    let v = value!({"a": {(key.as_str()): {"b": 1, "c": [2]}}});
+    let expected = format!("a:\n  ? {key}\n  : b: 1\n    c:\n    - 2\n");
+    assert_eq!(to_string(&v), expected);
+    assert_eq!(one(&expected), v);
+}
+
+#[test]
+fn yaml_nests_as_deep_as_json() {
+    for (open, close) in [("[", "]"), ("- ", "")] {
+        let nested = |depth: usize| parse_all(format!("{}1{}", open.repeat(depth), close.repeat(depth)).as_bytes());
+        assert!(nested(crate::json::DEPTH_MAX).is_ok());
+        assert!(nested(crate::json::DEPTH_MAX + 1).is_err());
+    }
+}
+
 proptest! {
     #[test]
     fn what_is_written_reads_back(v in crate::json::tests::values()) {

@@ -6,6 +6,8 @@ use std::cmp::Ordering;
 
 /// The emitter's best width.
 const WIDTH: usize = 80;
+/// A longer key is written after `? `, because parsers look only a limited distance ahead for the colon.
+const SIMPLE_KEY_BYTES_MAX: usize = 128;
 
 pub(super) fn document(value: &Value, out: &mut String) {
     match value {
@@ -26,10 +28,19 @@ fn pad(out: &mut String, n: usize) {
 /// padded.
 fn map(m: &crate::Map, column: usize, out: &mut String) {
     let mut entries: Vec<_> = m.iter().collect();
-    entries.sort_by(|a, b| natural(a.0, b.0));
+    merge_sort(&mut entries, &|a, b| natural(a.0, b.0));
     for (i, (key, value)) in entries.into_iter().enumerate() {
         if i > 0 || out.is_empty() || out.ends_with('\n') {
             pad(out, column);
+        }
+        if key.len() > SIMPLE_KEY_BYTES_MAX {
+            out.push_str("? ");
+            text(key, column + 2, false, out);
+            out.push('\n');
+            pad(out, column);
+            out.push_str(": ");
+            after_indicator(value, column + 2, out);
+            continue;
         }
         text(key, column, true, out);
         out.push(':');
@@ -58,13 +69,18 @@ fn list(items: &[Value], column: usize, out: &mut String) {
             pad(out, column);
         }
         out.push_str("- ");
-        match item {
-            Value::Map(inner) if !inner.is_empty() => map(inner, column + 2, out),
-            Value::List(inner) if !inner.is_empty() => list(inner, column + 2, out),
-            other => {
-                scalar(other, column + 2, out);
-                out.push('\n');
-            }
+        after_indicator(item, column + 2, out);
+    }
+}
+
+/// Writes a value that begins in the current line, at `column`.
+fn after_indicator(value: &Value, column: usize, out: &mut String) {
+    match value {
+        Value::Map(inner) if !inner.is_empty() => map(inner, column, out),
+        Value::List(inner) if !inner.is_empty() => list(inner, column, out),
+        other => {
+            scalar(other, column, out);
+            out.push('\n');
         }
     }
 }
@@ -87,6 +103,24 @@ fn float(f: f64) -> String {
         Ok(e) if !(-4..6).contains(&e) => format!("{mantissa}e{}{:02}", if e < 0 { '-' } else { '+' }, e.abs()),
         _ => format!("{f}"),
     }
+}
+
+/// The standard library's sorts panic if the order has cycles, and [`natural`] has some: `1a` < `2` < `12` < `1a`.
+fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
+    if items.len() < 2 {
+        return;
+    }
+    let (left, right) = items.split_at_mut(items.len() / 2);
+    merge_sort(left, order);
+    merge_sort(right, order);
+    let (mut left, mut right) = (&*left, &*right);
+    let mut merged = Vec::with_capacity(left.len() + right.len());
+    while let (Some(a), Some(b)) = (left.first(), right.first()) {
+        let side = if order(a, b).is_le() { &mut left } else { &mut right };
+        merged.extend(side.split_off_first());
+    }
+    merged.extend(left.iter().chain(right));
+    items.copy_from_slice(&merged);
 }
 
 /// go-yaml's order of keys: letters after digits and signs, and runs of digits by their number.
