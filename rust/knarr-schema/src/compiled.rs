@@ -284,6 +284,7 @@ impl CompiledKind {
             Some(custom) => custom.decode(&self.types, &self.kind, value)?,
             None => crate::decode::decode(&self.types, self.type_id, &self.kind, value)?,
         };
+        crate::decode::check_depth(&decoded.value)?;
         if forget {
             decoded.value.set_path(&["metadata", "managedFields"], Value::List(Vec::new()));
         }

@@ -13,6 +13,12 @@ use std::fmt;
 /// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
 const UNKNOWN_MAX: usize = 100;
 
+/// The maximum nesting of an object. It is less than a document's ([`knarr_value::json::DEPTH_MAX`]), so that the object
+/// can still be parsed with its managedFields, and inside a list or a review.
+pub const OBJECT_DEPTH_MAX: usize = 500;
+/// A field's entry in managedFields is this much deeper than the field.
+const MANAGED_FIELDS_DEPTH: usize = 5;
+
 /// The result of [`decode`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decoded {
@@ -70,6 +76,15 @@ pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result
         Some(error) => Err(error),
         None => Ok(Decoded { value: Value::Map(value), unknown: decoder.unknown }),
     }
+}
+
+/// Errors: a decoded object nests deeper than [`OBJECT_DEPTH_MAX`].
+pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
+    let levels = |name: &str| OBJECT_DEPTH_MAX - 1 + if name == "metadata" { MANAGED_FIELDS_DEPTH } else { 0 };
+    if object.as_map().into_iter().flatten().all(|(name, value)| value.nests_within(levels(name))) {
+        return Ok(());
+    }
+    Err(DecodeError::plain(format!("the object exceeds the maximum depth of {OBJECT_DEPTH_MAX} levels")))
 }
 
 /// The position of the decoder; its text is built only for errors.

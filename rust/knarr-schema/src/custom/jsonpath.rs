@@ -4,7 +4,12 @@
 
 use std::cmp::Ordering;
 
-use knarr_value::{Str, Value};
+use knarr_value::{Map, Str, Value};
+
+/// Filters inside of each other. Parsing and searching recurse for each.
+const FILTER_DEPTH_MAX: usize = 16;
+/// Values that one search may visit: more than an object has. Each `..` multiplies them.
+const VISITS_MAX: usize = 1_000_000;
 
 /// A parsed path.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,7 +47,7 @@ enum Operand {
 impl JsonPath {
     /// None for a path that Kubernetes does not understand either.
     pub fn parse(text: &str) -> Option<Self> {
-        let mut parser = Parser(text.trim());
+        let mut parser = Parser(text.trim(), 0);
         let steps = parser.steps()?;
         parser.0.is_empty().then_some(Self(steps))
     }
@@ -52,52 +57,81 @@ impl JsonPath {
         self.find(value).into_iter().next()
     }
 
-    /// Everything that it finds.
+    /// Everything that it finds; nothing if that takes more than [`VISITS_MAX`].
     pub fn find<'v>(&self, value: &'v Value) -> Vec<&'v Value> {
-        self.0.iter().fold(vec![value], |found, step| found.into_iter().flat_map(|value| step.of(value)).collect())
+        self.search(value, &mut Visits(0)).unwrap_or_default()
+    }
+
+    fn search<'v>(&self, value: &'v Value, visits: &mut Visits) -> Option<Vec<&'v Value>> {
+        let mut found = vec![value];
+        for step in &self.0 {
+            for value in std::mem::take(&mut found) {
+                step.add_matches(value, &mut found, visits)?;
+            }
+            if found.is_empty() {
+                break;
+            }
+        }
+        Some(found)
+    }
+}
+
+/// How many values a search has visited.
+struct Visits(usize);
+
+impl Visits {
+    /// None: too many.
+    fn add(&mut self, count: usize) -> Option<()> {
+        self.0 += count;
+        (self.0 <= VISITS_MAX).then_some(())
     }
 }
 
 impl Step {
-    fn of<'v>(&self, value: &'v Value) -> Vec<&'v Value> {
-        let items = || value.as_list().unwrap_or_default();
-        let position = |at: i64| if at < 0 { at + items().len() as i64 } else { at };
+    fn add_matches<'v>(&self, value: &'v Value, found: &mut Vec<&'v Value>, visits: &mut Visits) -> Option<()> {
+        let items = value.as_list().unwrap_or_default();
+        let position = |at: i64| if at < 0 { at + items.len() as i64 } else { at };
+        let before = found.len();
         match self {
-            Step::Field(name) => value.get(name).into_iter().collect(),
-            Step::All => below(value),
+            Step::Field(name) => found.extend(value.get(name)),
+            Step::All => found.extend(below(value)),
             Step::Below => {
-                let mut all = vec![value];
-                below(value).into_iter().for_each(|inner| all.extend(self.of(inner)));
-                all
+                found.push(value);
+                visits.add(1)?;
+                return below(value).try_for_each(|inner| self.add_matches(inner, found, visits));
             }
-            Step::Index(at) => usize::try_from(position(*at)).ok().and_then(|at| items().get(at)).into_iter().collect(),
+            Step::Index(at) => found.extend(usize::try_from(position(*at)).ok().and_then(|at| items.get(at))),
             Step::Range(from, to, step) => {
-                let count = items().len() as i64;
+                let count = items.len() as i64;
                 let (from, to) = (position(from.unwrap_or(0)).max(0), position(to.unwrap_or(count)).min(count));
                 let chosen = (from..to).step_by(usize::try_from(*step).unwrap_or(1).max(1));
-                chosen.filter_map(|at| items().get(at as usize)).collect()
+                found.extend(chosen.filter_map(|at| items.get(at as usize)));
             }
-            Step::Filter(left, right) => below(value).into_iter().filter(|item| holds(item, left, right)).collect(),
+            Step::Filter(left, right) => {
+                for item in below(value) {
+                    visits.add(1)?;
+                    if holds(item, left, right, visits)? {
+                        found.push(item);
+                    }
+                }
+            }
         }
+        visits.add(found.len() - before)
     }
 }
 
-fn below(value: &Value) -> Vec<&Value> {
-    match value {
-        Value::List(items) => items.iter().collect(),
-        Value::Map(map) => map.values().collect(),
-        _ => Vec::new(),
-    }
+fn below(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_list().unwrap_or_default().iter().chain(value.as_map().into_iter().flat_map(Map::values))
 }
 
-fn holds(item: &Value, left: &JsonPath, right: &Option<(Order, Operand)>) -> bool {
-    let Some(left) = left.first(item) else { return false };
-    let Some((order, right)) = right else { return true };
+fn holds(item: &Value, left: &JsonPath, right: &Option<(Order, Operand)>, visits: &mut Visits) -> Option<bool> {
+    let Some(left) = left.search(item, visits)?.first().copied() else { return Some(false) };
+    let Some((order, right)) = right else { return Some(true) };
     let right = match right {
         Operand::Constant(value) => Some(value),
-        Operand::Path(path) => path.first(item),
+        Operand::Path(path) => path.search(item, visits)?.first().copied(),
     };
-    let Some(right) = right else { return false };
+    let Some(right) = right else { return Some(false) };
     let compared = match (left.as_f64(), right.as_f64()) {
         (Some(left), Some(right)) => left.partial_cmp(&right),
         _ => match (left.as_str(), right.as_str()) {
@@ -105,18 +139,18 @@ fn holds(item: &Value, left: &JsonPath, right: &Option<(Order, Operand)>) -> boo
             _ => (left == right).then_some(Ordering::Equal),
         },
     };
-    match order {
+    Some(match order {
         Order::Equal => compared == Some(Ordering::Equal),
         Order::Differs => compared != Some(Ordering::Equal),
         Order::Less => compared == Some(Ordering::Less),
         Order::AtMost => matches!(compared, Some(Ordering::Less | Ordering::Equal)),
         Order::More => compared == Some(Ordering::Greater),
         Order::AtLeast => matches!(compared, Some(Ordering::Greater | Ordering::Equal)),
-    }
+    })
 }
 
-/// What is left to parse.
-struct Parser<'t>(&'t str);
+/// What is left to parse, and the number of open filters.
+struct Parser<'t>(&'t str, usize);
 
 impl<'t> Parser<'t> {
     fn take(&mut self, prefix: &str) -> bool {
@@ -202,8 +236,11 @@ impl<'t> Parser<'t> {
     /// `@.type`
     fn operand(&mut self) -> Option<Vec<Step>> {
         self.0 = self.0.trim_start();
-        self.take("@").then_some(())?;
-        self.steps()
+        (self.take("@") && self.1 < FILTER_DEPTH_MAX).then_some(())?;
+        self.1 += 1;
+        let steps = self.steps();
+        self.1 -= 1;
+        steps
     }
 
     fn order(&mut self) -> Option<Order> {
@@ -282,5 +319,21 @@ mod tests {
         for path in [".a[", ".a[?(@.b==", "a b", ".a[x]"] {
             assert_eq!(JsonPath::parse(path), None, "{path}");
         }
+    }
+
+    #[test]
+    fn nested_filters_are_limited() {
+        let nested = |depth: usize| JsonPath::parse(&format!(".a{}{}", "[?(@".repeat(depth), ")]".repeat(depth)));
+        assert!(nested(FILTER_DEPTH_MAX).is_some());
+        assert_eq!(nested(100_000), None);
+    }
+
+    #[test]
+    fn a_search_that_multiplies_its_matches_finds_nothing() {
+        let object = (0..100).fold(value!(1), |inner, _| value!({"a": inner}));
+        let count = |path: &str| JsonPath::parse(path).expect("a path").find(&object).len();
+        assert_eq!(count("..a..a"), 99 * 100 / 2);
+        assert_eq!(count(&"..a".repeat(20)), 0);
+        assert_eq!(count(&format!("{}{}", "..[?(@".repeat(16), ")]".repeat(16))), 0);
     }
 }

@@ -56,6 +56,9 @@ fn quantity(text: &str) -> Result<Value, String> {
 fn time(shape: &Shape, text: &str) -> Result<Value, String> {
     const MICROS: &str = "2006-01-02T15:04:05.000000Z07:00";
     let parsed = knarr_value::time::Timestamp::parse(text);
+    if parsed.as_ref().is_ok_and(|time| !time.is_rfc3339()) {
+        return Err(format!("parsing time {}: year outside of range [0,9999] in UTC", quote(text)));
+    }
     if matches!(shape, Shape::MicroTime) {
         let words = |e: String| e.replace("2006-01-02T15:04:05Z07:00", MICROS);
         let parsed = parsed.map_err(|e| words(e.to_string()))?;

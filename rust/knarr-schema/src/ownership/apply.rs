@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use knarr_value::{Str, TypeTable, Value, json};
 
 use super::entries::{self, Identity};
-use super::set::{Element, Set, shown};
+use super::set::{Set, shown};
 use super::shape::Place;
 use super::versions::{Change, Changes};
-use super::{ApplyError, Conflict, MANAGED, Manager, Schema, put, reset, take, walk};
+use super::{ApplyError, Conflict, LISTED_BYTES_MAX, MANAGED, Manager, Schema, put, reset, take, walk};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Maximum total size in bytes of an object's annotations.
@@ -62,8 +62,8 @@ pub fn apply(
         Err(Refused::Conflicts(conflicts)) if manager.name == "kubectl" => {
             match allowed_by_last_applied(schema, &old, &manager.api_version) {
                 Some(allowed) => {
-                    let rest: Vec<_> = conflicts.into_iter().filter(|(_, path)| !allowed.has(path)).collect();
-                    if !rest.is_empty() {
+                    let rest: Found = conflicts.into_iter().map(|(who, set)| (who, set.difference(&allowed))).collect();
+                    if rest.iter().any(|(_, set)| !set.is_empty()) {
                         return Err(refusal(rest));
                     }
                     job.run(list, true).map_err(Refused::into_error)?
@@ -107,7 +107,8 @@ fn check_kind(schema: Schema<'_>, config: &Value, manager: &Manager) -> Result<(
     Ok(())
 }
 
-type Found = Vec<(Identity, Vec<Element>)>;
+/// The conflicting fields of each manager.
+type Found = Vec<(Identity, Set)>;
 
 enum Refused {
     Conflicts(Found),
@@ -168,9 +169,9 @@ impl Job<'_> {
         sets.sort_by_cached_key(|(who, _)| who.sort_key());
         for (who, have) in &sets {
             let taken = &changes.seen_by(&who.api_version).taken;
-            conflicts.extend(have.intersection(taken).paths().into_iter().map(|path| (who.clone(), path)));
+            conflicts.push((who.clone(), have.intersection(taken)));
         }
-        if !force && !conflicts.is_empty() {
+        if !force && conflicts.iter().any(|(_, set)| !set.is_empty()) {
             return Err(Refused::Conflicts(conflicts));
         }
         list.retain_mut(|entry| {
@@ -260,23 +261,23 @@ impl Seen<'_> {
 }
 
 fn refusal(conflicts: Found) -> ApplyError {
-    let causes = conflicts
-        .iter()
-        .map(|(who, path)| Conflict { field: shown(path), message: format!("conflict with {}", who.shown()) })
-        .collect();
-    let message = if let [(who, path)] = conflicts.as_slice() {
-        format!("Apply failed with 1 conflict: conflict with {}: {}", who.shown(), shown(path))
-    } else {
-        let mut lines = Vec::new();
-        let mut current: Option<&Identity> = None;
-        for (who, path) in &conflicts {
-            if current != Some(who) {
-                lines.push(format!("conflicts with {}:", who.shown()));
-                current = Some(who);
+    let (mut causes, mut lines) = (Vec::new(), Vec::new());
+    let (mut count, mut bytes) = (0, 0);
+    for (who, set) in &conflicts {
+        let mut heading = Some(format!("conflicts with {}:", who.shown()));
+        set.for_each_path(&mut |path| {
+            count += 1;
+            if bytes < LISTED_BYTES_MAX {
+                let cause = Conflict { field: shown(path), message: format!("conflict with {}", who.shown()) };
+                bytes += cause.field.len() + cause.message.len();
+                lines.extend(heading.take().into_iter().chain([format!("- {}", cause.field)]));
+                causes.push(cause);
             }
-            lines.push(format!("- {}", shown(path)));
-        }
-        format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.join("\n"))
+        });
+    }
+    let message = match &causes[..] {
+        [only] if count == 1 => format!("Apply failed with 1 conflict: {}: {}", only.message, only.field),
+        _ => format!("Apply failed with {count} conflicts: {}", lines.join("\n")),
     };
     ApplyError::Conflicts { message, causes }
 }

@@ -87,6 +87,10 @@ impl fmt::Display for ApplyError {
 
 impl std::error::Error for ApplyError {}
 
+/// After this many bytes, an error lists no more conflicts or invalid fields. Each repeats its path, which may be as long as
+/// the request.
+const LISTED_BYTES_MAX: usize = 256 << 10;
+
 const MANAGED: &[&str] = &["metadata", "managedFields"];
 
 /// Update the managedFields of `new` after a create (`live` is None), or after an update or patch other than apply.

@@ -287,21 +287,21 @@ impl Set {
         })
     }
 
-    /// All paths in the format of messages. At each level, first the members, then what is below (Set.Iterate).
-    pub fn paths(&self) -> Vec<Vec<Element>> {
-        fn walk(set: &Set, path: &mut Vec<Element>, out: &mut Vec<Vec<Element>>) {
+    /// Calls `each` with every path. At each level, first the members, then what is below (Set.Iterate).
+    pub fn for_each_path(&self, each: &mut impl FnMut(&[&Element])) {
+        fn walk<'s>(set: &'s Set, path: &mut Vec<&'s Element>, each: &mut impl FnMut(&[&Element])) {
             for (element, _) in set.0.iter().filter(|(_, node)| node.member) {
-                out.push(path.iter().chain([element]).cloned().collect());
+                path.push(element);
+                each(path);
+                path.pop();
             }
             for (element, node) in &set.0 {
-                path.push(element.clone());
-                walk(&node.below, path, out);
+                path.push(element);
+                walk(&node.below, path, each);
                 path.pop();
             }
         }
-        let mut out = Vec::new();
-        walk(self, &mut Vec::new(), &mut out);
-        out
+        walk(self, &mut Vec::new(), each);
     }
 
     /// FieldsV1.
@@ -376,6 +376,6 @@ fn is_member(raw: &Value) -> bool {
 }
 
 /// A path in the format of messages.
-pub fn shown(path: &[Element]) -> String {
-    path.iter().map(Element::shown).collect()
+pub fn shown(path: &[&Element]) -> String {
+    path.iter().map(|element| element.shown()).collect()
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_value::{Map, Str, TypeTable, Value};
 
+use super::LISTED_BYTES_MAX;
 use super::set::{Element, Set};
 use super::shape::{Atom, Fields, Place, Relation, Scalar, entry, item};
 
@@ -374,9 +375,26 @@ pub(super) fn with_named_fields(types: &TypeTable, place: Place<'_>, set: &Set) 
 
 /// Checks whether `value` fits the schema; returns the errors of an applied configuration.
 pub(super) fn check(types: &TypeTable, place: Place<'_>, value: &Value, duplicates: bool) -> Vec<(String, String)> {
-    let mut errors = Vec::new();
+    let mut errors = Errors::default();
     validate(types, place, value, duplicates, &mut Vec::new(), &mut errors);
-    errors
+    errors.found
+}
+
+/// Paths and messages, up to [`LISTED_BYTES_MAX`].
+#[derive(Default)]
+struct Errors {
+    found: Vec<(String, String)>,
+    bytes: usize,
+}
+
+impl Errors {
+    fn add(&mut self, path: &[String], message: String) {
+        if self.bytes < LISTED_BYTES_MAX {
+            let path = path.concat();
+            self.bytes += path.len() + message.len();
+            self.found.push((path, message));
+        }
+    }
 }
 
 fn validate(
@@ -385,12 +403,12 @@ fn validate(
     value: &Value,
     duplicates: bool,
     path: &mut Vec<String>,
-    errors: &mut Vec<(String, String)>,
+    errors: &mut Errors,
 ) {
     if value.is_null() {
         return;
     }
-    let mut say = |text: String| errors.push((path.concat(), text));
+    let mut say = |text: String| errors.add(path, text);
     let go = crate::patch::go_text;
     match place.atom(types, Some(value)) {
         Atom::Scalar(scalar) => {
@@ -423,15 +441,14 @@ fn validate(
                     _ => match item(types, relation, element, child) {
                         Ok(pe) => pe,
                         Err(why) => {
-                            errors.push((path.concat(), format!("element {i}: {why}")));
+                            errors.add(path, format!("element {i}: {why}"));
                             return;
                         }
                     },
                 };
                 path.push(pe.shown());
                 if !duplicates && !matches!(relation, Relation::Atomic) && !seen.insert(pe) {
-                    let list = path[..path.len() - 1].concat();
-                    errors.push((list, format!("duplicate entries for key {}", path[path.len() - 1])));
+                    errors.add(&path[..path.len() - 1], format!("duplicate entries for key {}", path[path.len() - 1]));
                 }
                 validate(types, element, child, duplicates, path, errors);
                 path.pop();
@@ -444,7 +461,7 @@ fn validate(
                 match entry(fields, values, key) {
                     Some(place) => validate(types, place, child, duplicates, path, errors),
                     None => {
-                        errors.push((path.concat(), "field not declared in schema".into()));
+                        errors.add(path, "field not declared in schema".into());
                         path.pop();
                         return;
                     }
