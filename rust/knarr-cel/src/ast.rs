@@ -1,6 +1,7 @@
 //! The expression as a tree in one arena. Each node has the place that its errors point to. `optMap` and `optFlatMap` use
 //! their target twice; it is one node with two parents then, so that chains of them stay small.
 
+use crate::issues::Issue;
 use knarr_value::Str;
 
 /// A node's index in its [`Ast`].
@@ -115,6 +116,10 @@ pub enum Form {
     },
 }
 
+/// The nodes on the longest way down a tree. All later stages recurse this deep, with up to 3 kB of stack for each. The
+/// parser's own limit does not bound it, because each of its levels may add a chain: `((a.b.c).d.e).f.g`.
+const HEIGHT_MAX: usize = 300;
+
 /// The accumulator's name, which no expression can contain.
 pub const ACCUMULATOR: &str = "@result";
 
@@ -178,6 +183,18 @@ impl Ast {
     pub fn mentions_between(&self, name: &str, first: Id, last: Id) -> bool {
         let part = self.nodes.get(first.index() + 1..=last.index()).unwrap_or_default();
         part.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
+    }
+
+    /// Whether the tree is within [`HEIGHT_MAX`]; adds an issue if not.
+    pub fn check_height(&self, root: Id, issues: &mut Vec<Issue>) -> bool {
+        // A node is added after its children.
+        let mut heights: Vec<usize> = Vec::with_capacity(self.len());
+        for id in 0..=root.0 {
+            heights.push(1 + self.children(Id(id)).iter().map(|child| heights[child.index()]).max().unwrap_or(0));
+        }
+        let fits = heights[root.index()] <= HEIGHT_MAX;
+        issues.extend((!fits).then(|| Issue { at: None, message: "max recursion depth exceeded".to_owned() }));
+        fits
     }
 
     /// The nodes directly below a node.

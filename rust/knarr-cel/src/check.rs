@@ -48,8 +48,11 @@ pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Ve
         overloads: vec![Vec::new(); n],
     };
     checker.check(root);
-    let Checker { known, types, overloads, .. } = checker;
+    let Checker { known, types, overloads, issues, .. } = checker;
     let types = types.into_iter().map(|t| t.map_or(Type::Error, |t| known.fill(&t, true))).collect();
+    if known.is_exhausted() {
+        *issues = vec![Issue { at: None, message: "the types of the expression are too large".to_owned() }];
+    }
     Checked { types, overloads }
 }
 
@@ -115,6 +118,9 @@ impl Checker<'_> {
             Node::Message(name) => self.undeclared(id, &name),
             Node::Fold(fold) => self.fold(&fold),
         };
+        // Filling measures the type, so that no later step gets one that is too large.
+        self.known.fill(&t, false);
+        let t = if self.known.is_exhausted() { Type::Error } else { t };
         self.types[id.index()] = Some(t.clone());
         t
     }

@@ -5,6 +5,7 @@
 use crate::authority::Authority;
 use crate::functions::{Overload, Price};
 use crate::host::Host;
+use crate::memory::Memory;
 use crate::plan::{Loop, LoopKind, Op, compile};
 use crate::price::price;
 use crate::val::{Fault, Library, OwnMap, Result, Val, fault, no_overload};
@@ -28,13 +29,15 @@ pub struct Run<'a, 'h> {
     pub variables: Vec<Val<'a>>,
     pub cost: u64,
     limit: u64,
+    memory: Memory,
     host: &'h dyn Host<'a>,
     patterns: HashMap<String, Regex, FixedState>,
 }
 
 impl<'a, 'h> Run<'a, 'h> {
     pub fn new(variables: Vec<Val<'a>>, limit: u64, host: &'h dyn Host<'a>) -> Self {
-        Self { variables, cost: 0, limit, host, patterns: HashMap::with_hasher(FixedState::with_seed(0)) }
+        let patterns = HashMap::with_hasher(FixedState::with_seed(0));
+        Self { variables, cost: 0, limit, memory: Memory::default(), host, patterns }
     }
 
     fn pay(&mut self, units: u64) -> Result<()> {
@@ -49,7 +52,18 @@ impl<'a, 'h> Run<'a, 'h> {
             Err(_) => price(rule, args, &Val::Null),
         };
         self.pay(units)?;
-        result
+        self.counted(result)
+    }
+
+    /// The same result, if there is memory for it.
+    fn counted(&mut self, result: Result<Val<'a>>) -> Result<Val<'a>> {
+        result.and_then(|value| self.memory.count(&value).map(|()| value))
+    }
+
+    /// Evaluates a part of a new list or map.
+    fn part(&mut self, op: &'a Op) -> Result<Val<'a>> {
+        let value = self.eval(op);
+        self.counted(value)
     }
 
     /// Evaluates both sides and then applies the operator. It is paid for even if a side has failed.
@@ -240,7 +254,7 @@ impl<'a, 'h> Run<'a, 'h> {
     fn list(&mut self, elements: &'a [(Op, bool)]) -> Result<Val<'a>> {
         let mut values = Vec::with_capacity(elements.len());
         for (element, optional) in elements {
-            match self.eval(element)? {
+            match self.part(element)? {
                 value if !optional => values.push(value),
                 Val::Optional(value) => values.extend(value.map(|v| Val::clone(&v))),
                 value => {
@@ -254,8 +268,8 @@ impl<'a, 'h> Run<'a, 'h> {
     fn map(&mut self, entries: &'a [(Op, Op, bool)]) -> Result<Val<'a>> {
         let mut map = OwnMap::default();
         for (key, value, optional) in entries {
-            let key = self.eval(key)?;
-            let value = match self.eval(value)? {
+            let key = self.part(key)?;
+            let value = match self.part(value)? {
                 value if !optional => value,
                 Val::Optional(Some(value)) => Val::clone(&value),
                 Val::Optional(None) => continue,
@@ -448,6 +462,7 @@ impl<'a, 'h> Run<'a, 'h> {
         }
         self.pay(part.kind.condition())?;
         let value = self.side(&part.body)?;
+        value.iter().try_for_each(|value| self.memory.count(value))?;
         let outcome = match part.kind {
             LoopKind::All | LoopKind::Exists => {
                 self.pay(1)?;

@@ -30,6 +30,7 @@ mod lexer;
 mod lint;
 mod lists;
 mod macros;
+mod memory;
 mod names;
 mod net;
 mod numbers;

@@ -80,7 +80,7 @@ pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
         parser.syntax(&format!("{what} input '{}' expecting <EOF>", parser.shown()));
     }
     let ast = parser.ast;
-    root.ok().filter(|_| issues.is_empty()).map(|root| (ast, root))
+    root.ok().filter(|root| issues.is_empty() && ast.check_height(*root, issues)).map(|root| (ast, root))
 }
 
 impl Parser<'_> {

@@ -1,5 +1,6 @@
 //! `'%s has %d'.format([a, b])`.
 
+use crate::memory::{TEXT_BYTES_MAX, check_text};
 use crate::numbers;
 use crate::val::{Result, Val, fault, go_float};
 
@@ -96,8 +97,23 @@ pub fn unfit(clause: Clause, type_name: &str) -> String {
 }
 
 pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let filled = fill(format, args.len(), |i, clause| one(clause, &args[i]));
+    let mut written = Written(0);
+    let filled = fill(format, args.len(), |i, clause| match (clause, &args[i]) {
+        (Clause::Text, value @ (Val::List(_) | Val::Map(_))) => inner(value, &mut written),
+        (clause, value) => written.count(one(clause, value)?),
+    });
+    check_text(written.0)?;
     filled.map_or_else(fault, |text| Ok(Val::text(text)))
+}
+
+/// The bytes of the arguments that have been formatted.
+struct Written(usize);
+
+impl Written {
+    fn count(&mut self, text: String) -> Said<String> {
+        self.0 += text.len();
+        if self.0 > TEXT_BYTES_MAX { Err(String::new()) } else { Ok(text) }
+    }
 }
 
 fn one(clause: Clause, value: &Val<'_>) -> Said<String> {
@@ -183,21 +199,19 @@ fn scientific(text: &str) -> String {
     format!("{digits}\u{d7}10{sign}{exponent}")
 }
 
-/// `%s`. What is inside of a list or map is quoted.
+/// `%s` of anything but a list or map.
 fn shown(value: &Val<'_>) -> Said<String> {
-    match value {
-        Val::List(_) | Val::Map(_) => inner(value),
-        _ => match numbers::string(value) {
-            Ok(Some(text)) if !matches!(value, Val::Library(_)) => Ok(text.to_string()),
-            Err(fault) => Err(format!("could not convert argument \"{fault}\" to string")),
-            _ => Err(unfit(Clause::Text, value.type_name())),
-        },
+    match numbers::string(value) {
+        Ok(Some(text)) if !matches!(value, Val::Library(_)) => Ok(text.to_string()),
+        Err(fault) => Err(format!("could not convert argument \"{fault}\" to string")),
+        _ => Err(unfit(Clause::Text, value.type_name())),
     }
 }
 
-fn inner(value: &Val<'_>) -> Said<String> {
+/// `%s` of a list or map, and of what is inside, which is quoted.
+fn inner(value: &Val<'_>, written: &mut Written) -> Said<String> {
     let quoted = |s: &str| knarr_value::quote(s);
-    Ok(match value {
+    let text = match value {
         Val::Str(s) => quoted(s),
         Val::Bytes(b) => format!("b{}", quoted(&String::from_utf8_lossy(b))),
         Val::Duration(_) => format!("duration({})", quoted(&shown(value)?)),
@@ -206,8 +220,9 @@ fn inner(value: &Val<'_>) -> Said<String> {
         Val::Double(d) => quoted(&go_float(*d)),
         Val::List(list) => {
             let items: Said<Vec<String>> =
-                list.iter().map(|item| inner(&item.map_err(|fault| fault.to_string())?)).collect();
-            format!("[{}]", items?.join(", "))
+                list.iter().map(|item| inner(&item.map_err(|fault| fault.to_string())?, written)).collect();
+            written.count("[]".to_owned())?;
+            return Ok(format!("[{}]", items?.join(", ")));
         }
         Val::Map(map) => {
             let mut entries = Vec::new();
@@ -215,17 +230,19 @@ fn inner(value: &Val<'_>) -> Said<String> {
                 if !matches!(key, Val::Str(_) | Val::Bool(_) | Val::Int(_) | Val::Uint(_)) {
                     return Err(format!("no formatting function for map key of type {}", key.type_name()));
                 }
-                entries.push((inner(&key)?, inner(&value.map_err(|fault| fault.to_string())?)?));
+                entries.push((inner(&key, written)?, inner(&value.map_err(|fault| fault.to_string())?, written)?));
             }
             entries.sort();
             let entries: Vec<String> = entries.into_iter().map(|(k, v)| format!("{k}:{v}")).collect();
-            format!("{{{}}}", entries.join(", "))
+            written.count("{}".to_owned())?;
+            return Ok(format!("{{{}}}", entries.join(", ")));
         }
         Val::Optional(_) | Val::Library(_) | Val::Json(_) | Val::Variables => {
             return Err(format!("no formatting function for {}", value.type_name()));
         }
         _ => shown(value)?,
-    })
+    };
+    written.count(text)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Functions of strings. Positions are counted in characters.
 
+use crate::memory::check_text;
 use crate::val::{List, Result, Val, fault, no_overload};
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
@@ -41,10 +42,8 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
             }
             Val::text(&s[position(s, *start)?..position(s, *end)?])
         }
-        ("replace", [Val::Str(old), Val::Str(new)]) => Val::text(s.replace(&**old, new)),
-        ("replace", [Val::Str(old), Val::Str(new), Val::Int(n)]) => {
-            Val::text(s.replacen(&**old, new, usize::try_from(*n).unwrap_or(usize::MAX)))
-        }
+        ("replace", [Val::Str(old), Val::Str(new)]) => replace(s, old, new, -1)?,
+        ("replace", [Val::Str(old), Val::Str(new), Val::Int(n)]) => replace(s, old, new, *n)?,
         ("split", [Val::Str(separator)]) => split(s, separator, -1),
         ("split", [Val::Str(separator), Val::Int(n)]) => split(s, separator, *n),
         ("strings.quote", []) => Val::text(quote(s)),
@@ -88,6 +87,14 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
     Ok(s[..end].rfind(part).map_or(-1, |at| s[..at].chars().count() as i64))
 }
 
+fn replace<'a>(s: &str, old: &str, new: &str, n: i64) -> Result<Val<'a>> {
+    let limit = usize::try_from(n).unwrap_or(usize::MAX);
+    if new.len() > old.len() {
+        check_text(s.len() + s.matches(old).take(limit).count() * (new.len() - old.len()))?;
+    }
+    Ok(Val::text(s.replacen(old, new, limit)))
+}
+
 fn split<'a>(s: &str, separator: &str, n: i64) -> Val<'a> {
     let limit = usize::try_from(n).unwrap_or(usize::MAX);
     let parts: Vec<Val<'a>> = if separator.is_empty() {
@@ -123,6 +130,7 @@ fn join<'a>(list: &List<'_>, separator: &str) -> Result<Val<'a>> {
             Val::Str(s) => joined.push_str(&s),
             other => return fault(format!("join: invalid input: {other}")),
         }
+        check_text(joined.len())?;
     }
     Ok(Val::text(joined))
 }

@@ -2,6 +2,8 @@
 
 use crate::schema::{Decl, Kind};
 use knarr_value::Str;
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -40,7 +42,7 @@ pub struct Struct {
     pub fields: Vec<(Str, Type)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Param {
     Letter(char),
     Number(u32),
@@ -144,49 +146,89 @@ impl fmt::Display for Type {
     }
 }
 
+/// The parts of types that one use of [`Known`] may visit, and all uses together. Each `.map(x, {x: x})` doubles a type.
+const STEPS_MAX: usize = 1_000;
+const ALL_STEPS_MAX: usize = 2_000_000;
+
 /// What the parameters stand for, as far as it is known.
-#[derive(Clone, Debug, Default)]
-pub struct Known(Vec<(Param, Type)>);
+#[derive(Debug, Default)]
+pub struct Known {
+    types: BTreeMap<Param, Type>,
+    /// What the current [`Known::agree`] has replaced.
+    replaced: Vec<(Param, Option<Type>)>,
+    /// Steps of the current use, and of all uses.
+    steps: Cell<(usize, usize)>,
+}
 
 impl Known {
     fn find(&self, param: Param) -> Option<&Type> {
-        self.0.iter().find(|(p, _)| *p == param).map(|(_, t)| t)
+        self.types.get(&param)
     }
 
     pub fn set(&mut self, param: Param, known: Type) {
-        match self.0.iter_mut().find(|(p, _)| *p == param) {
-            Some((_, t)) => *t = known,
-            None => self.0.push((param, known)),
+        self.replaced.push((param, self.types.insert(param, known)));
+    }
+
+    /// Whether a type was too large. Results are meaningless from then on.
+    pub fn is_exhausted(&self) -> bool {
+        let (steps, all) = self.steps.get();
+        steps > STEPS_MAX || all > ALL_STEPS_MAX
+    }
+
+    fn begin_use(&self) {
+        if !self.is_exhausted() {
+            self.steps.update(|(_, all)| (0, all));
         }
+    }
+
+    /// Counts the visit of a type that may have parts. False: too many.
+    fn step(&self, t: &Type) -> bool {
+        if matches!(t, Type::Param(_)) || t.parts()[0].is_some() {
+            self.steps.update(|(steps, all)| (steps + 1, all + 1));
+        }
+        !self.is_exhausted()
     }
 
     /// The type with all that is known filled in. What is not known becomes dyn, if `all`.
     pub fn fill(&self, t: &Type, all: bool) -> Type {
+        self.begin_use();
+        self.filled(t, all)
+    }
+
+    fn filled(&self, t: &Type, all: bool) -> Type {
         match t {
+            _ if !self.step(t) => Type::Error,
             Type::Param(param) => match self.find(*param) {
-                Some(known) => self.fill(known, all),
+                Some(known) => self.filled(known, all),
                 None if all => Type::Dyn,
                 None => t.clone(),
             },
-            Type::List(e) => Type::list(self.fill(e, all)),
-            Type::Optional(e) => Type::optional(self.fill(e, all)),
-            Type::Map(pair) => Type::map(self.fill(&pair.0, all), self.fill(&pair.1, all)),
-            Type::Type(Some(e)) => Type::Type(Some(Arc::new(self.fill(e, all)))),
+            Type::List(e) => Type::list(self.filled(e, all)),
+            Type::Optional(e) => Type::optional(self.filled(e, all)),
+            Type::Map(pair) => Type::map(self.filled(&pair.0, all), self.filled(&pair.1, all)),
+            Type::Type(Some(e)) => Type::Type(Some(Arc::new(self.filled(e, all)))),
             _ => t.clone(),
         }
     }
 
     /// Whether all pairs agree. If so, what follows about parameters is remembered; if not, nothing is.
     pub fn agree(&mut self, pairs: &[(&Type, &Type)]) -> bool {
-        let mut attempt = self.clone();
-        let agreed = pairs.iter().all(|(a, b)| attempt.assign(a, b));
-        if agreed {
-            *self = attempt;
+        self.begin_use();
+        self.replaced.clear();
+        let agreed = pairs.iter().all(|(a, b)| self.assign(a, b));
+        while !agreed && let Some((param, before)) = self.replaced.pop() {
+            match before {
+                Some(before) => self.types.insert(param, before),
+                None => self.types.remove(&param),
+            };
         }
         agreed
     }
 
     fn assign(&mut self, a: &Type, b: &Type) -> bool {
+        if !self.step(a) {
+            return false;
+        }
         if let Type::Param(param) = b {
             match self.substitute(a, *param) {
                 Some(valid) => return valid,
@@ -244,6 +286,7 @@ impl Known {
 
     fn mentions(&self, t: &Type, param: Param) -> bool {
         match t {
+            _ if !self.step(t) => true,
             Type::Param(p) => *p == param || self.find(*p).is_some_and(|known| self.mentions(known, param)),
             _ => t.parts().into_iter().flatten().any(|part| self.mentions(part, param)),
         }

@@ -1,0 +1,49 @@
+//! Goal: a short expression cannot exhaust the stack or the memory. Method: expressions that multiply their tree, their types
+//! or their values are compiled and evaluated on a test's thread, whose stack is that of the server's threads.
+
+use knarr_cel::{Expression, Fault};
+
+/// The value, or the error of compiling or evaluating.
+fn evaluate(source: &str) -> Result<String, String> {
+    let expression = Expression::compile(source, &[]).map_err(|error| error.to_string())?;
+    let outcome = expression.evaluate(Vec::new(), 1_000_000);
+    outcome.value.map(|value| value.to_string()).map_err(|fault| fault.to_string())
+}
+
+#[test]
+fn chains_inside_of_parentheses_count_as_depth() {
+    for (first, link) in [("1", "+1"), ("dyn(1)", ".a"), ("dyn(1)", "[0]"), ("''", ".trim()")] {
+        let source = "(".repeat(60) + first + &(link.repeat(100) + ")").repeat(60);
+        assert_eq!(
+            evaluate(&source),
+            Err("compilation failed: ERROR: <input>:-1:0: max recursion depth exceeded".into())
+        );
+    }
+}
+
+#[test]
+fn types_cannot_grow_without_limit() {
+    let too_large = Err("compilation failed: ERROR: <input>:-1:0: the types of the expression are too large".into());
+    assert_eq!(evaluate(&format!("[1]{}", ".map(x, {x: x})".repeat(60))), too_large);
+    let wrap = format!(".map(x, {}x{})", "[".repeat(30), "]".repeat(30));
+    assert_eq!(evaluate(&format!("[1]{}", wrap.repeat(50))), too_large);
+    assert_eq!(evaluate(&vec!["[1] == [1]"; 5000].join(" && ")), Ok("true".into()));
+}
+
+#[test]
+fn values_cannot_grow_without_limit() {
+    let text = format!("'{}'", "a".repeat(20_000));
+    let wrap = format!(".map(x, dyn({}x{}))", "[".repeat(20), "]".repeat(20));
+    for source in [
+        format!("[[1]]{}", ".map(x, x + x)".repeat(70)),
+        format!("[dyn('a')]{}", ".map(x, dyn(x + x))".repeat(60)),
+        format!("[dyn(1)]{}", ".map(x, dyn([x, x]))".repeat(60)),
+        format!("[dyn(1)]{}", wrap.repeat(40)),
+        format!("{text}.replace('', {text})"),
+        format!("{text}.split('').join({text})"),
+        format!("'%s'.format([{text}.substring(19000).split('').map(x, {text})])"),
+    ] {
+        assert_eq!(evaluate(&source), Err(Fault::Limit.to_string()), "{}", &source[..40]);
+    }
+    assert_eq!(evaluate(&format!("{text}.replace('a', '0123456789').size()")), Ok("200000".into()));
+}
