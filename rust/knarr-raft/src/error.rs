@@ -12,6 +12,8 @@ pub enum OpenError {
     Damaged { file: String, offset: u64, what: &'static str },
     /// The log does not begin where the snapshot ends.
     Gap { snapshot: LogIndex, first: LogIndex },
+    /// The log ends before an entry that it records as committed.
+    Truncated { last: LogIndex, committed: LogIndex },
     /// The disk refused.
     Disk(DiskError),
 }
@@ -25,6 +27,9 @@ impl fmt::Display for OpenError {
                     f,
                     "the log begins at entry {first}, but the newest snapshot ends at {snapshot}: a snapshot file is missing"
                 )
+            }
+            Self::Truncated { last, committed } => {
+                write!(f, "the data ends at entry {last}, but entry {committed} was committed: a file is missing")
             }
             Self::Disk(error) => error.fmt(f),
         }

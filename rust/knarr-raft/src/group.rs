@@ -21,7 +21,7 @@ use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
 use crate::log::{Entry, Hard, Log, LogOptions, Recovered, prepare_spare};
 use crate::membership::Membership;
-use crate::message::{self, Change, Malformed};
+use crate::message::{self, Change, Malformed, exceeds};
 use crate::snapshot::{Received, Snapshot, adopt, load, open_newest, remove_incoming};
 use crate::storage::{Tail, from_raft, metadata, tail};
 
@@ -151,7 +151,7 @@ impl Group {
             log.restart();
             entries.clear();
         }
-        let tail = tail(hard, entries, &snapshot);
+        let tail = tail(hard, entries, &snapshot)?;
         let started_bytes = tail.bytes as u64;
         let config = Config {
             id: identity.id.0,
@@ -345,7 +345,7 @@ impl Group {
 
     fn take_message(&mut self, message: Message) {
         let from = MemberId(message.from);
-        if message.to != self.identity.id.0 || self.membership.removed(from) {
+        if message.to != self.identity.id.0 || self.membership.removed(from) || exceeds(&message, self.last()) {
             return;
         }
         self.heard.insert(from, self.ticks);

@@ -15,6 +15,7 @@ use knarr_base::disk::SECTOR_BYTES;
 use knarr_base::{Disk, DiskError, DiskErrorKind, File, limits, marks};
 
 use crate::error::OpenError;
+use crate::message::NUMBER_MAX;
 use crate::sector::{self, HEADER_BYTES, Sector};
 
 /// The sizes of the log; they are smaller in simulations.
@@ -367,7 +368,7 @@ impl Recovery {
                                 what: "a batch that was synced is missing",
                             });
                         }
-                        if batch != wanted || sector != expected {
+                        if batch != wanted || batch > NUMBER_MAX || sector != expected {
                             return Err(damaged(at, "a batch is out of order"));
                         }
                         payload.extend_from_slice(&bytes[at + HEADER_BYTES..at + HEADER_BYTES + used]);
@@ -405,7 +406,7 @@ impl Recovery {
 
     /// Processes the records of one complete batch.
     fn records(&mut self, mut payload: &[u8], file_bytes: usize, first: bool) -> Result<(), &'static str> {
-        const SHORT: &str = "a record is cut short";
+        const SHORT: &str = "a record is cut short, or has an impossible number";
         let mut has_size = false;
         while let Some((kind, rest)) = payload.split_first() {
             payload = rest;
@@ -458,5 +459,5 @@ impl Recovery {
 fn number(payload: &mut &[u8]) -> Option<u64> {
     let (bytes, rest) = payload.split_first_chunk::<8>()?;
     *payload = rest;
-    Some(u64::from_le_bytes(*bytes))
+    Some(u64::from_le_bytes(*bytes)).filter(|number| *number <= NUMBER_MAX)
 }

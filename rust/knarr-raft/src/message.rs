@@ -10,6 +10,10 @@ use raft::eraftpb;
 use crate::membership::{Member, Membership};
 use crate::snapshot::Snapshot;
 
+/// The largest index, term or other counter that is accepted from a message or a file. No group reaches it, and counting on
+/// from it cannot overflow.
+pub(crate) const NUMBER_MAX: u64 = 1 << 62;
+
 /// The bytes are not a valid message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
@@ -218,12 +222,13 @@ fn wire_membership(membership: &Membership) -> WireMembership {
     }
 }
 
-fn of_wire_membership(membership: WireMembership) -> Membership {
-    Membership {
-        cluster: membership.cluster,
-        members: membership.members.into_iter().map(of_wire_member).collect(),
-        last: MemberId(membership.last),
+fn of_wire_membership(membership: WireMembership) -> Result<Membership, Malformed> {
+    let WireMembership { cluster, members, last } = membership;
+    let ordered = members.is_sorted_by(|a, b| a.id < b.id) && members.iter().all(|one| (1..=last).contains(&one.id));
+    if !ordered || last > NUMBER_MAX || !(members.is_empty() || members.iter().any(|member| member.voter)) {
+        return Err(Malformed);
     }
+    Ok(Membership { cluster, members: members.into_iter().map(of_wire_member).collect(), last: MemberId(last) })
 }
 
 fn wire_snapshot(snapshot: &Snapshot) -> WireSnapshot {
@@ -232,7 +237,7 @@ fn wire_snapshot(snapshot: &Snapshot) -> WireSnapshot {
 }
 
 fn of_wire_snapshot(snapshot: WireSnapshot) -> Result<Snapshot, Malformed> {
-    let membership = of_wire_membership(snapshot.membership.ok_or(Malformed)?);
+    let membership = of_wire_membership(snapshot.membership.ok_or(Malformed)?)?;
     Ok(Snapshot { index: LogIndex(snapshot.index), term: Term(snapshot.term), membership })
 }
 
@@ -252,7 +257,10 @@ pub(crate) fn encode_identity(id: MemberId, founders: &Membership) -> Vec<u8> {
 
 pub(crate) fn decode_identity(bytes: &[u8]) -> Result<(MemberId, Membership), Malformed> {
     let identity = WireIdentity::decode(bytes).map_err(|_| Malformed)?;
-    Ok((MemberId(identity.id), of_wire_membership(identity.founders.ok_or(Malformed)?)))
+    if identity.id == raft::INVALID_ID {
+        return Err(Malformed);
+    }
+    Ok((MemberId(identity.id), of_wire_membership(identity.founders.ok_or(Malformed)?)?))
 }
 
 /// Encodes a Raft message. `snapshot`: the metadata of the snapshot that it offers.
@@ -307,6 +315,9 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
     if proposes && message.entries.is_empty() || (kind == Kind::MsgSnapshot) != message.snapshot.is_some() {
         return Err(Malformed);
     }
+    if !has_possible_numbers(&message, kind) {
+        return Err(Malformed);
+    }
     let mut entries = Vec::with_capacity(message.entries.len());
     for entry in message.entries {
         let entry_type = match entry.kind {
@@ -339,6 +350,25 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
         ..Default::default()
     };
     Ok((decoded, message.snapshot.map(of_wire_snapshot).transpose()?))
+}
+
+/// Whether some member could have sent these terms and indexes.
+fn has_possible_numbers(message: &Message, kind: eraftpb::MessageType) -> bool {
+    use eraftpb::MessageType as Kind;
+    let &Message { from, term, log_term, index, commit, reject_hint, request_snapshot, .. } = message;
+    let forwarded = matches!(kind, Kind::MsgPropose | Kind::MsgReadIndex);
+    // Only the place before the first entry has no term, and terms never decrease along the log.
+    let terms = [log_term.max(1)].into_iter().chain(message.entries.iter().map(|entry| entry.term)).chain([term]);
+    let appendable = (index == 0) == (log_term == 0) && terms.is_sorted();
+    from != raft::INVALID_ID
+        && (term == 0) == forwarded
+        && [term, index, commit, reject_hint, request_snapshot].iter().all(|number| *number <= NUMBER_MAX)
+        && (kind != Kind::MsgAppend || appendable)
+}
+
+/// Whether a message acknowledges entries after `last`. Raft would count them as replicated.
+pub(crate) fn exceeds(message: &eraftpb::Message, last: LogIndex) -> bool {
+    message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.index > last.0
 }
 
 #[cfg(test)]
@@ -392,6 +422,7 @@ mod tests {
         let data = protobuf_bytes(&change);
         assert_eq!(Change::decode(&data), Ok(change));
         let mut message = eraftpb::Message { from: 1, to: 2, term: 3, index: 7, commit: 6, ..Default::default() };
+        message.log_term = 2;
         message.set_msg_type(eraftpb::MessageType::MsgAppend);
         let entry = |index, data: &'static [u8], entry_type| eraftpb::Entry {
             index,
@@ -417,6 +448,38 @@ mod tests {
             Err(Malformed),
             "nobody tells another to stand for election so"
         );
+    }
+
+    #[test]
+    fn numbers_that_no_member_sends_are_malformed() {
+        use eraftpb::MessageType::{MsgAppend, MsgPropose, MsgRequestVote};
+        let entries = vec![Entry { index: 8, term: 3, ..Entry::default() }];
+        let kind = MsgAppend as u32;
+        let valid = Message { kind, from: 1, term: 3, log_term: 2, index: 7, entries, ..Message::default() };
+        assert!(decode(valid.encode_to_vec().into()).is_ok());
+        for message in [
+            Message { from: 0, ..valid.clone() },
+            Message { index: u64::MAX, ..valid.clone() },
+            Message { term: u64::MAX, ..valid.clone() },
+            Message { term: 2, ..valid.clone() },
+            Message { log_term: 0, ..valid.clone() },
+            Message { kind: MsgRequestVote as u32, term: 0, ..valid.clone() },
+            Message { kind: MsgPropose as u32, ..valid.clone() },
+        ] {
+            assert_eq!(decode(message.encode_to_vec().into()), Err(Malformed), "{message:?}");
+        }
+    }
+
+    #[test]
+    fn a_membership_that_raft_would_reject_is_malformed() {
+        let decoded = |members: &[(u64, bool)]| {
+            let members = members.iter().map(|&(id, voter)| WireMember { id, voter, ..WireMember::default() });
+            of_wire_membership(WireMembership { cluster: 1, members: members.collect(), last: 2 })
+        };
+        assert!(decoded(&[(1, true), (2, false)]).is_ok());
+        for members in [&[(1, false)][..], &[(0, true)], &[(3, true)], &[(1, true), (1, false)]] {
+            assert_eq!(decoded(members), Err(Malformed), "{members:?}");
+        }
     }
 
     fn protobuf_bytes(change: &Change) -> Vec<u8> {

@@ -264,7 +264,8 @@ fn read(disk: &dyn Disk, file: &str) -> Result<Loaded, OpenError> {
         return Err(damaged(0, "the file has no pages"));
     }
     let head = pages.remove(0);
-    let snapshot = parse_head(&head).ok_or_else(|| damaged(0, "not a snapshot of this version"))?;
+    let snapshot = parse_head(&head).filter(|snapshot| snapshot.index.0.max(snapshot.term.0) <= message::NUMBER_MAX);
+    let snapshot = snapshot.ok_or_else(|| damaged(0, "not a snapshot of this version"))?;
     Ok(Loaded { snapshot, pages, bytes: bytes.len() as u64 })
 }
 

@@ -4,9 +4,11 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
+use knarr_base::LogIndex;
 use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapshot as RaftSnapshot, SnapshotMetadata};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
+use crate::error::OpenError;
 use crate::log::{Entry, Hard};
 use crate::membership::Membership;
 use crate::snapshot::Snapshot;
@@ -151,7 +153,9 @@ pub(crate) fn conf(membership: &Membership) -> ConfState {
 }
 
 /// The entries of the log after the snapshot.
-pub(crate) fn tail(hard: Hard, entries: Vec<Entry>, snapshot: &Snapshot) -> Tail {
+///
+/// Errors: committed entries are missing.
+pub(crate) fn tail(hard: Hard, entries: Vec<Entry>, snapshot: &Snapshot) -> Result<Tail, OpenError> {
     // A snapshot contains only committed entries, but the commit index in the stored hard state may be lower.
     let commit = hard.commit.max(snapshot.index.0);
     let hard = HardState { term: hard.term.max(snapshot.term.0), vote: hard.vote, commit, ..HardState::default() };
@@ -166,7 +170,10 @@ pub(crate) fn tail(hard: Hard, entries: Vec<Entry>, snapshot: &Snapshot) -> Tail
         wants_snapshot: Default::default(),
     };
     tail.append(entries.into_iter().filter(|entry| entry.index > before.0).map(to_raft).collect());
-    tail
+    if commit > tail.last_index() {
+        return Err(OpenError::Truncated { last: LogIndex(tail.last_index()), committed: LogIndex(commit) });
+    }
+    Ok(tail)
 }
 
 pub(crate) fn from_raft(entry: &RaftEntry) -> Entry {
@@ -185,4 +192,15 @@ pub(crate) fn to_raft(entry: Entry) -> RaftEntry {
         _ => EntryType::EntryNormal,
     };
     RaftEntry { index: entry.index, term: entry.term, entry_type, data: entry.data, ..RaftEntry::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_lacks_committed_entries_is_an_error() {
+        let opened = tail(Hard { term: 1, vote: 1, commit: 5 }, Vec::new(), &Snapshot::default());
+        assert_eq!(opened.err(), Some(OpenError::Truncated { last: LogIndex(0), committed: LogIndex(5) }));
+    }
 }

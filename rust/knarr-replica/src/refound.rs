@@ -9,7 +9,7 @@ use knarr_base::{Disk, Rng};
 use knarr_raft::{Group, Identity, Snapshot, SnapshotWriter, identity, snapshot};
 use knarr_store::{Machine, one_by_one};
 
-use crate::replica::OpenError;
+use crate::replica::{OpenError, restore};
 
 /// Makes the directory, which contains a member, the only member of a new group, `founder`. Every entry in its log
 /// counts, committed or not, because a write that was acknowledged by the lost majority may be known here only as
@@ -24,7 +24,7 @@ pub fn recover(
 ) -> Result<(), OpenError> {
     let mut started = Group::open(disk.clone(), raft, rng)?;
     let machine = match started.pages.take() {
-        Some(pages) => Machine::restore(&pages, one_by_one).map_err(OpenError::Malformed)?,
+        Some(pages) => restore(&pages, started.group.applied(), one_by_one).map_err(OpenError::Malformed)?,
         None => Machine::new(),
     };
     let mut last = (started.group.applied(), started.group.term());
@@ -50,7 +50,7 @@ pub fn recover(
 pub fn found(disk: &dyn Disk, name: &str, founder: &Identity) -> Result<(), OpenError> {
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     let (old, pages) = snapshot::read_file(disk, name)?;
-    Machine::restore(&pages, one_by_one).map_err(OpenError::Malformed)?; // check first that the snapshot is readable
+    restore(&pages, old.index, one_by_one).map_err(OpenError::Malformed)?; // check first that the snapshot is readable
     let snapshot = Snapshot { membership: founder.founders.clone(), ..old };
     let mut writer = SnapshotWriter::new(disk, &snapshot).map_err(failed)?;
     pages.iter().try_for_each(|page| writer.page(page)).map_err(failed)?;

@@ -17,7 +17,7 @@ use knarr_base::limits::{
     ENTRY_BYTES_MAX, PROMOTION_LAG_MAX, SILENT_TICKS_MAX, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_LOG_RATIO, STAGGER_TICKS,
     SYNC_BYTES_MAX,
 };
-use knarr_base::{Disk, MemberId, Net, Rng};
+use knarr_base::{Disk, LogIndex, MemberId, Net, Rng};
 use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, Received, Snapshot};
 use knarr_store::{Answer, Command, Machine, Pin, Spread, Standing, StoreError, encode_command, one_by_one};
 
@@ -147,6 +147,12 @@ pub struct Replica<R> {
     unsynced: usize,
 }
 
+/// The state in the pages of the snapshot at `index`. Errors: they are invalid, or of another snapshot.
+pub(crate) fn restore(pages: &[Bytes], index: LogIndex, spread: Spread) -> Result<Machine, knarr_store::Malformed> {
+    let machine = Machine::restore(pages, spread)?;
+    if machine.applied() == index { Ok(machine) } else { Err(knarr_store::Malformed("snapshot: index")) }
+}
+
 impl<R> Replica<R> {
     /// Opens a member's directory and reads its log. A single member leads when this returns.
     ///
@@ -154,7 +160,7 @@ impl<R> Replica<R> {
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<Self, OpenError> {
         let mut started = Group::open(disk, options.raft.clone(), rng)?;
         let machine = match started.pages.take() {
-            Some(pages) => Machine::restore(&pages, options.spread).map_err(OpenError::Malformed)?,
+            Some(pages) => restore(&pages, started.group.applied(), options.spread).map_err(OpenError::Malformed)?,
             None => Machine::new(),
         };
         let known = options.level;
@@ -367,8 +373,8 @@ impl<R> Replica<R> {
             self.reads.ask(&mut self.group, self.ticks);
             let leader = self.group.leader();
             let done = self.group.work(net).map_err(Fatal::Disk)?;
-            if let Some((_, pages, bytes)) = done.restored {
-                let newer = Machine::restore(&pages, self.options.spread).map_err(Fatal::Malformed)?;
+            if let Some((snapshot, pages, bytes)) = done.restored {
+                let newer = restore(&pages, snapshot.index, self.options.spread).map_err(Fatal::Malformed)?;
                 output.gap |= !self.machine.replace(newer);
                 self.snapshot_bytes = bytes;
                 self.check_level()?;

@@ -338,7 +338,7 @@ pub(crate) fn decode_batch(data: Bytes) -> Result<Decoded, Malformed> {
     if reader.byte()? != VERSION {
         return Err(Malformed("entry: unknown version"));
     }
-    let (member, incarnation, floor) = (MemberId(reader.varint()?), reader.varint()?, reader.varint()?);
+    let (member, incarnation, floor) = (MemberId(reader.varint()?), reader.counter()?, reader.varint()?);
     let mut commands = Vec::new();
     while !reader.is_empty() {
         let sequence = reader.varint()?;

@@ -208,11 +208,11 @@ impl Machine {
 
     fn restore_head(&self, reader: &mut Reader) -> Result<(), Malformed> {
         let mut books = self.books.lock();
-        books.applied = LogIndex(reader.varint()?);
+        books.applied = LogIndex(reader.counter()?);
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();
-            guard.revision = Revision(reader.varint()?);
-            guard.compacted = Revision(reader.varint()?);
+            guard.revision = Revision(reader.counter()?);
+            guard.compacted = Revision(reader.counter()?);
             guard.dropped = guard.compacted;
             guard.packed = guard.compacted;
         }
@@ -223,7 +223,7 @@ impl Machine {
         }
         for _ in 0..reader.count()? {
             let member = MemberId(reader.varint()?);
-            let (incarnation, floor) = (reader.varint()?, reader.varint()?);
+            let (incarnation, floor) = (reader.counter()?, reader.varint()?);
             let mut applied = BTreeSet::new();
             for _ in 0..reader.count()? {
                 applied.insert(reader.varint()?);
@@ -390,7 +390,7 @@ fn decode_version(reader: &mut Reader) -> Result<Version, Malformed> {
         DELETED => Ok(Version::Deleted(Revision(reader.varint()?))),
         LIVE => {
             let (create_revision, mod_revision) = (Revision(reader.varint()?), Revision(reader.varint()?));
-            let (version, lease) = (reader.varint()?, reader.varint()?);
+            let (version, lease) = (reader.counter()?, reader.varint()?);
             let value = Bytes::copy_from_slice(reader.slice()?);
             Ok(Version::Live(Arc::new(Record { value, create_revision, mod_revision, version, lease })))
         }

@@ -66,6 +66,11 @@ impl Reader {
         Err(Malformed("varint"))
     }
 
+    /// A number that is incremented later: an index, revision, version or incarnation. No store gets near the limit.
+    pub fn counter(&mut self) -> Result<u64, Malformed> {
+        Some(self.varint()?).filter(|number| *number < 1 << 62).ok_or(Malformed("counter"))
+    }
+
     /// A count of items with at least one byte each. It never exceeds the remaining bytes, so it is safe as the size of
     /// a vector.
     pub fn count(&mut self) -> Result<usize, Malformed> {
@@ -104,5 +109,14 @@ mod tests {
         assert!(Reader::new(Bytes::from_static(&[0xff; 10])).varint().is_err());
         assert!(Reader::new(Bytes::from_static(&[5, 1, 2])).bytes().is_err());
         assert!(Reader::new(Bytes::from_static(&[0xff, 0xff, 0xff, 0xff, 0x7f])).count().is_err());
+    }
+
+    #[test]
+    fn a_counter_that_could_overflow_is_malformed() {
+        for (value, expected) in [(1 << 61, Ok(1 << 61)), (u64::MAX, Err(Malformed("counter")))] {
+            let mut out = Vec::new();
+            put_varint(&mut out, value);
+            assert_eq!(Reader::new(out.into()).counter(), expected);
+        }
     }
 }
