@@ -263,7 +263,7 @@ fn services(service: &Service, name: &Name, port: &str, protocol: &str, service_
         return Found::Nothing;
     }
     let distinct = unique(targets.iter().map(|(target, number, _)| (target.clone(), *number)));
-    let weight = (100 / distinct.len() as u16).max(1);
+    let weight = (100 / distinct.len()).max(1) as u16;
     let srv =
         distinct.into_iter().map(|(target, number)| named(&target).map(|t| RData::SRV(SRV::new(0, weight, number, t))));
     let extra = targets

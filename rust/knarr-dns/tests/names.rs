@@ -68,6 +68,20 @@ fn check(name: &str, kind: RecordType, expected: &str) {
 }
 
 #[test]
+fn an_srv_query_for_65536_endpoints_gets_a_response() {
+    let endpoint = |n: u32| Endpoint {
+        address: std::net::Ipv4Addr::from(0x0a00_0000 + n).into(),
+        hostname: String::new(),
+        ports: vec![port("sql", 5432)],
+    };
+    let mut index = Index::default();
+    index.put("a", "db", Service::Headless { endpoints: (0..65_536).map(endpoint).collect() });
+    let query = question("_sql._tcp.db.a.svc.cluster.local.", RecordType::SRV).to_vec().expect("query");
+    let Answer::Reply(reply) = answer(&index, ZONE, &query, Transport::Udp, 0) else { panic!("no reply") };
+    assert!(Message::from_vec(&reply).expect("reply").metadata.truncation);
+}
+
+#[test]
 fn services_and_endpoints_have_their_records() {
     check("web.default.svc.cluster.local.", RecordType::A, "NoError; A 10.96.0.20");
     check("WEB.Default.SVC.cluster.local.", RecordType::A, "NoError; A 10.96.0.20");
