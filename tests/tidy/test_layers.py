@@ -43,6 +43,7 @@ LEVELS = {
     "knarr-io": 6,
     "knarr-replica": 3,
     "knarr-sim": 6,
+    "knarr-fuzz": 7,
     "knarr-hollow": 7,
     "knarr-remote": 7,
     "knarr-py": 8,
@@ -50,6 +51,7 @@ LEVELS = {
 IMPURE = {
     "knarr-client",
     "knarr-etcd",
+    "knarr-fuzz",
     "knarr-gateway",
     "knarr-hollow",
     "knarr-io",

@@ -1,0 +1,29 @@
+//! Regular expressions in Go's syntax. One that is accepted can be compiled, and a quoted text matches itself.
+
+use knarr_value::{Pattern, pattern};
+
+/// Compiling takes most of the time, and is not knarr's code; longer patterns are only translated.
+const COMPILED_BYTES_MAX: usize = 64;
+
+pub fn run(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    pattern::translate(text);
+    if text.len() > COMPILED_BYTES_MAX {
+        return;
+    }
+    if pattern::error(text).is_none() && !text.contains("\\Q") {
+        // An invalid pattern would match nothing.
+        assert!(text.contains("(?") || Pattern::new(&format!("|{text}")).is_match(text));
+    }
+    if !text.contains("\\E") {
+        assert!(Pattern::new(&format!("^\\Q{text}\\E$")).is_match(text));
+    }
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let sources = [
+        include_str!("../../../rust/knarr-value/src/pattern.rs"),
+        include_str!("../../../rust/knarr-schema/src/custom/formats.rs"),
+    ];
+    sources.into_iter().flat_map(crate::string_literals).collect()
+}
