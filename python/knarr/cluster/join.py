@@ -18,7 +18,7 @@ from http.client import HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.cluster import lifecycle, startup
+from knarr.cluster import lifecycle, raft_ca, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import Answer, ask, reason
@@ -142,12 +142,14 @@ def ask_node(config: Config, url: str, authority: str, token: str, given: Mappin
 def ask_master(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     Raises Refusal."""
-    asked = {"name": config.node_name, "address": config.node_ip, "member": config.member_address}
+    asked = {"name": config.node_name, "address": config.node_ip, "member": config.member_address, "raftCA": True}
     answer = told(url, authority, token, asked, say)
     contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
     settings = shared(SHARED_DEFAULTS | answer["settings"], given)
     if "store" not in answer:
         contents["invitation"] = base64.b64decode(answer["invitation"])
+        if answer.get("raftCARequired"):
+            contents[f"pki/{raft_ca.REQUIRED}"] = b""
         return Told(settings, answer["masters"], contents)
     # The files of the flags, if there are any, are this host's own.
     settings |= shared(answer["store"]["settings"], given)

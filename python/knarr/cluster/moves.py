@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import stores
+from knarr.cluster import raft_ca, stores
 from knarr.cluster.config import Config, checked, load, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of, supervisor_of
@@ -63,6 +63,8 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
     except OSError as cause:
         raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
     put_aside(config)
+    # etcd has its own feature level, at which an older version may run and copy the data back
+    (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
     moved.save()
     how = "each with its revision" if kept else "with new revisions, because others use this etcd"

@@ -3,6 +3,9 @@
 A master has the CA's key and signs its own certificates. A node does not have the key. Here it only checks the
 certificates that it got when it joined; it asks a master to renew them (join.py).
 
+The certificates for the Raft port have their own CA. Each master derives its key from the key of the cluster's CA,
+so it is never stored or sent (raft_ca.py).
+
 Keys are ECDSA P-256, and files with keys have mode 0600. A certificate is replaced if it is missing, lacks a
 required name, was signed by another CA, or has only a third of its lifetime left. The CA and the key that signs
 ServiceAccount tokens are never replaced, because everything that was issued depends on them. The subjects are those
@@ -12,26 +15,32 @@ of Kubernetes' "PKI certificates and requirements".
 from __future__ import annotations
 
 import datetime
+from contextlib import suppress
 from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
-from knarr.cluster import kubeconfig
+from knarr.cluster import kubeconfig, raft_ca
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, Leaf, general_names, make_key, pem_of_key, sign
 from knarr.kits.paths import make_directory
 
 AUTHORITY_DAYS = 3650
+# Masters of all versions must arrive at the same Raft CA, so its name and the derivation of its key never change.
+RAFT_AUTHORITY_NAME = "knarr-raft"
+RAFT_KEY_LABEL = b"knarr raft ca 1"
+P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 PUT_BACK = "restore it, or delete the cluster with `knarr down --purge` and start again"
 
 
 def leaves(config: Config) -> list[Leaf]:
-    """All certificates of a master."""
+    """The certificates of a master that the cluster's CA signs."""
     serving = (
         "localhost",
         "kubernetes",
@@ -48,7 +57,7 @@ def leaves(config: Config) -> list[Leaf]:
     )
     return [
         Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
-        Leaf("member", f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True),
+        *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
         Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
         Leaf("admin", "kubernetes-admin", "system:masters"),
         Leaf("controllers", "system:kube-controller-manager"),
@@ -56,6 +65,11 @@ def leaves(config: Config) -> list[Leaf]:
         Leaf("agent", f"system:node:{config.node_name}", "system:nodes"),
         Leaf("kubelet", f"system:node:{config.node_name}", "system:nodes", (config.node_name, config.node_ip)),
     ]
+
+
+def member_leaf(config: Config, file: str) -> Leaf:
+    """A master's certificate for the Raft port."""
+    return Leaf(file, f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True)
 
 
 def ensure(config: Config, anew: bool = False) -> None:
@@ -66,10 +80,17 @@ def ensure(config: Config, anew: bool = False) -> None:
     if not config.master:
         kubeconfig.write_all(config)
         return
+    is_new = not (folder / "ca.crt").exists()
     authority, authority_key = ensure_authority(folder)
     ensure_token_key(folder)
+    if is_new and not config.store:
+        raft_ca.require(config)
+    if not raft_ca.is_migrating(config):
+        raft_ca.remove_legacy_certificate(config)
     for leaf in leaves(config):
         ensure_leaf(folder, leaf, authority, authority_key, anew)
+    raft_authority, raft_key = ensure_raft_authority(folder, authority, authority_key)
+    ensure_leaf(folder, member_leaf(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
     kubeconfig.write_all(config)
 
 
@@ -94,8 +115,41 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
         raise Refusal(f"{missing} is missing, but the matching file exists", PUT_BACK)
     refuse_beginning_anew(folder, certificate)
     made_key = make_key()
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "kubernetes")])
     now = datetime.datetime.now(datetime.UTC)
+    made = self_signed("kubernetes", made_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
+    write_private(key, pem_of_key(made_key))
+    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
+    return made, made_key
+
+
+def ensure_raft_authority(
+    folder: Path, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey
+) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    """The Raft CA that belongs to this cluster CA. Each master signs its own copy of the certificate; the copies have
+    the same name and key, and so trust the same certificates."""
+    path, key = folder / f"{raft_ca.AUTHORITY}.crt", raft_authority_key(authority_key)
+    with suppress(FileNotFoundError, Refusal):  # a missing or damaged one is created again
+        found = read_certificate(path)
+        if found.public_key() == key.public_key() and found.not_valid_after_utc == authority.not_valid_after_utc:
+            return found, key
+    made = self_signed(RAFT_AUTHORITY_NAME, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
+    write_private(path, made.public_bytes(serialization.Encoding.PEM))
+    return made, key
+
+
+def raft_authority_key(authority_key: ec.EllipticCurvePrivateKey) -> ec.EllipticCurvePrivateKey:
+    """The key of the Raft CA: HKDF-SHA256 of the cluster CA's private key. The output is 128 bits longer than the key,
+    so that the remainder is unbiased."""
+    secret = authority_key.private_numbers().private_value.to_bytes((authority_key.key_size + 7) // 8)
+    derived = HKDF(hashes.SHA256(), length=48, salt=None, info=RAFT_KEY_LABEL).derive(secret)
+    return ec.derive_private_key(int.from_bytes(derived) % (P256_ORDER - 1) + 1, ec.SECP256R1())
+
+
+def self_signed(
+    common_name: str, key: ec.EllipticCurvePrivateKey, not_before: datetime.datetime, not_after: datetime.datetime
+) -> x509.Certificate:
+    """The certificate of a CA."""
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     usage = x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=True,
@@ -107,22 +161,19 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
         encipher_only=False,
         decipher_only=False,
     )
-    made = (
+    return (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
-        .public_key(made_key.public_key())
+        .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - CLOCK_SKEW)
-        .not_valid_after(now + datetime.timedelta(days=AUTHORITY_DAYS))
+        .not_valid_before(not_before)
+        .not_valid_after(not_after)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(made_key.public_key()), critical=False)
-        .sign(made_key, hashes.SHA256())
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+        .sign(key, hashes.SHA256())
     )
-    write_private(key, pem_of_key(made_key))
-    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
-    return made, made_key
 
 
 def refuse_beginning_anew(folder: Path, missing: Path) -> None:

@@ -28,6 +28,8 @@ from knarr.kits.paths import make_directory
 RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
+STAMP_VERSION = 2  # raise it when a release needs other certificates, so that the check of an older one does not count
+CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required")
 LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
 # what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
 FIRST_FILES = re.compile(r"pki|run|store|\.?(invitation|(masters|config)\.json|(agent|proxy)\.conf)(\..+)?")
@@ -136,9 +138,8 @@ def certificates_current(config: Config) -> bool:
     try:
         stamp = json.loads((config.paths.pki / STAMP).read_bytes())
         age = time.time() - stamp["at"]
-        return bool(
-            stamp["for"] == repr(config) and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == digests(config)
-        )
+        same = stamp["version"] == STAMP_VERSION and stamp["for"] == repr(config)
+        return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == digests(config))
     except (OSError, ValueError, KeyError, TypeError):
         return False
 
@@ -147,7 +148,7 @@ def digests(config: Config) -> dict[str, str]:
     """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
     import hashlib  # in the child only, because it loads OpenSSL
 
-    paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in (".crt", ".key", ".pub")]
+    paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in CHECKED_SUFFIXES]
     return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfigs(config)]}
 
 
@@ -196,5 +197,5 @@ def ensure_certificates(config: Config) -> None:
     from knarr.cluster import pki
 
     pki.ensure(config)
-    stamp = {"for": repr(config), "at": time.time(), "files": digests(config)}
+    stamp = {"version": STAMP_VERSION, "for": repr(config), "at": time.time(), "files": digests(config)}
     write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())

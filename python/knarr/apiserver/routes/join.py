@@ -33,6 +33,7 @@ NODE_PREFIX = "system:node:"
 ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
 MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
+RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
@@ -49,6 +50,8 @@ def join(server: ApiServer, request: Request) -> Response:
     member = asked.get("member")
     if member is not None and MASTERS not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
+    if member is not None and requires_raft_ca(server) and not asked.get("raftCA"):
+        raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
     refuse_unreachable(address)
     told: Object = {"settings": dict(server.settings), "masters": masters(server)}
     if member is None:
@@ -67,7 +70,13 @@ def join(server: ApiServer, request: Request) -> Response:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
+    told["raftCARequired"] = requires_raft_ca(server)
     return answer(request, told)
+
+
+def requires_raft_ca(server: ApiServer) -> bool:
+    """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
+    return bool(server.store.standing()["level"] >= RAFT_CA_LEVEL)
 
 
 def renew(server: ApiServer, request: Request) -> Response:

@@ -10,9 +10,10 @@ import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
-from knarr.cluster import master_node, notify, stores
+from knarr.apiserver.routes.join import requires_raft_ca
+from knarr.cluster import master_node, notify, raft_ca, stores
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.prepare import prepare
+from knarr.cluster.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of
 from knarr.errors import OpenError
@@ -62,6 +63,7 @@ def run(config: Config) -> None:
         write_private(config.paths.external, b"")
     try:
         server.start(options)
+        finish_migration(server, config)
         supervised = notify.awaited()
         notify.ready()
         # a signal interrupts the wait, and its handler runs in between
@@ -70,6 +72,7 @@ def run(config: Config) -> None:
         if supervised:  # otherwise no agent follows
             label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
+            finish_migration(server, config)
             master_node.reconcile(server.local, config)
             server.publish()
             if (now := written(config)) != shown and reloaded(server, options):
@@ -88,12 +91,30 @@ def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> 
             return
 
 
+def finish_migration(server: ApiServer, config: Config) -> None:
+    """Stop trusting the cluster's CA on the Raft port, once all masters have agreed that they know the Raft CA."""
+    if not raft_ca.is_migrating(config) or not requires_raft_ca(server):
+        return
+    try:
+        with alone(config.paths.data_dir):  # a renewal must not write the legacy certificate again
+            raft_ca.require(config)
+    except (OSError, Refusal) as error:
+        log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
+        return
+    log.info("all masters are upgraded: the Raft port accepts only the Raft CA")
+
+
 def member(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
-    files = tuple(str(paths.pki / name) for name in ("ca.crt", "member.crt", "member.key"))
     invitation = paths.invitation.read_bytes() if paths.invitation.exists() else None
-    return {"name": config.node_name, "address": config.member_address, "tls": files, "invitation": invitation}
+    return {
+        "name": config.node_name,
+        "address": config.member_address,
+        "tls": raft_ca.files(config),
+        "legacy_tls": raft_ca.legacy_files(config),
+        "invitation": invitation,
+    }
 
 
 def written(config: Config) -> list[int]:

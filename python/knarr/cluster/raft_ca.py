@@ -1,0 +1,47 @@
+"""Which certificates a master uses and accepts on the Raft port (docs/decisions/0023-raft-ca.md).
+
+Masters authenticate each other with certificates of the Raft CA. Masters of feature level 4 know only the cluster's
+CA, so a master also keeps a legacy certificate of that CA until all masters are upgraded. The store trusts the
+cluster's CA only while the file of that certificate exists.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from knarr.cluster.config import Config, write_private
+
+AUTHORITY = "raft-ca"
+CERTIFICATE = "raft"
+LEGACY_CERTIFICATE = "member"
+REQUIRED = "raft-ca.required"  # an empty file in pki: this master needs no legacy certificate any more
+
+
+def files(config: Config) -> tuple[str, ...]:
+    """The CA, certificate and key for the Raft port."""
+    return _files(config.paths.pki, AUTHORITY, CERTIFICATE)
+
+
+def legacy_files(config: Config) -> tuple[str, ...] | None:
+    """The same for masters that do not know the Raft CA; None if there can be none."""
+    return _files(config.paths.pki, "ca", LEGACY_CERTIFICATE) if is_migrating(config) else None
+
+
+def _files(pki: Path, authority: str, certificate: str) -> tuple[str, ...]:
+    return tuple(str(pki / name) for name in (f"{authority}.crt", f"{certificate}.crt", f"{certificate}.key"))
+
+
+def is_migrating(config: Config) -> bool:
+    """Whether another master may still need the legacy certificate. Masters on etcd have no Raft port."""
+    return not config.store and not (config.paths.pki / REQUIRED).exists()
+
+
+def require(config: Config) -> None:
+    """Accept only the Raft CA from now on. Raises OSError."""
+    write_private(config.paths.pki / REQUIRED, b"")  # first, so that the next start finishes after a crash
+    remove_legacy_certificate(config)
+
+
+def remove_legacy_certificate(config: Config) -> None:
+    for suffix in ("crt", "key"):
+        (config.paths.pki / f"{LEGACY_CERTIFICATE}.{suffix}").unlink(missing_ok=True)

@@ -1,0 +1,63 @@
+"""Goal: the Raft CA and the cluster's CA give no rights at each other's ports, and a server ends the migration by
+itself. Method: a hollow cluster."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import raft_port
+from clusters import KNARR, Cluster, cluster, eventually, run
+from knarr.cluster import pki, raft_ca
+from knarr.cluster.config import load
+from knarr.cluster.join import told
+from knarr.cluster.refusal import Refusal
+
+ADDRESS, OTHER = "127.77.0.91", "127.77.0.92"
+
+
+@pytest.fixture(scope="module")
+def master(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with cluster(tmp_path_factory.mktemp("raft-ca"), ADDRESS) as running:
+        yield running
+
+
+@pytest.fixture
+def forged(master: Cluster, tmp_path: Path) -> Path:
+    """A certificate of the cluster's CA with the masters' group."""
+    config = load(str(master.data_dir))
+    pki.ensure_leaf(tmp_path, pki.member_leaf(config, "forged"), *pki.ensure_authority(config.paths.pki))
+    return tmp_path / "forged.crt"
+
+
+def test_the_raft_port_accepts_only_the_raft_ca(master: Cluster, forged: Path) -> None:
+    candidates = (forged, master.data_dir / "pki/admin.crt", master.data_dir / "pki/raft.crt")
+    assert [raft_port.accepts(f"{ADDRESS}:{master.port + 1}", each) for each in candidates] == [False, False, True]
+
+
+def test_a_member_certificate_has_no_rights_at_the_api(master: Cluster) -> None:
+    assert master.http("GET", "/api")[0] == 200
+    assert master.http("GET", "/api", user="raft")[0] == 401
+
+
+def test_a_master_without_the_raft_ca_cannot_join(master: Cluster) -> None:
+    token = run(KNARR, "token", "create", "--master", "--data-dir", master.data_dir).out.strip()
+    authority = (master.data_dir / "pki/ca.crt").read_text()
+    request = {"name": "older", "address": OTHER, "member": f"{OTHER}:6444"}
+    with pytest.raises(Refusal, match="older version of knarr than the masters; upgrade it first"):
+        told(f"https://{ADDRESS}:{master.port}", authority, token, request)
+    members = json.loads(run(KNARR, "member", "list", "-o", "json", "--data-dir", master.data_dir).out)
+    assert [each["name"] for each in members] == [master.node]
+
+
+def test_a_server_ends_the_migration_by_itself(master: Cluster, forged: Path) -> None:
+    assert master.down().code == 0
+    for path in (master.data_dir / "pki").glob("raft*"):
+        path.unlink()
+    done = master.up()
+    assert done.code == 0, done.err
+    eventually(lambda: not (master.data_dir / "pki/member.crt").exists(), 60)
+    assert (master.data_dir / "pki" / raft_ca.REQUIRED).exists()
+    assert not raft_port.accepts(f"{ADDRESS}:{master.port + 1}", forged)
