@@ -1,0 +1,127 @@
+"""Goal: this version opens what earlier releases have stored, finds every object unchanged, and goes on from there.
+Method: data directories, a snapshot file and an etcd prefix that real builds wrote (tests/old_stores/write.py) are
+compared with the lists that those builds returned."""
+
+from __future__ import annotations
+
+import base64
+import json
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+import raft_port
+from clusters import KNARR, ROOT, Cluster, eventually, free_port, run
+from etcds import Etcd, etcd
+from knarr.cluster import pki
+from knarr.cluster.config import load
+from old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving
+
+PUTS_MAX = 128  # in one transaction of etcd
+KINDS_MIN = 17  # of 7eed594; shows that the comparison is not empty
+
+
+def unpack(commit: str, directory: Path, prefix: str) -> None:
+    with tarfile.open(ROOT / f"tests/old_stores/{commit}.tar.xz") as archive:
+        for member in archive:
+            if member.name.startswith(prefix):
+                path = directory / member.name
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(archive.extractfile(member).read())
+
+
+def master_in(data_dir: Path) -> Cluster:
+    return Cluster(data_dir, ADDRESS, free_port(ADDRESS), "hollow")
+
+
+def by_name(items: list[dict[str, Any]]) -> dict[tuple[str, str], Any]:
+    return {(each["metadata"].get("namespace", ""), each["metadata"]["name"]): each for each in items}
+
+
+def is_users(item: dict[str, Any]) -> bool:
+    """Whether an object comes from objects.yaml. A server may update its own objects at start, such as its roles."""
+    managers = {each["manager"] for each in item["metadata"].get("managedFields", ())}
+    return item["metadata"].get("namespace") == "shop" or "Python-urllib" in managers
+
+
+def check_objects(master: Cluster, file: Path, loaded: int | None = None) -> None:
+    """loaded: the revision at which the objects were in the store, if they have got new revisions."""
+    compared = set()
+    for path, stored in json.loads(file.read_text()).items():
+        before, now = by_name(stored["items"]), by_name(get(master, path)["items"])
+        assert not before.keys() - now.keys(), f"{path}: lost"
+        assert not [key for key in now.keys() - before.keys() if is_users(now[key])], f"{path}: came back"
+        for key, expected in before.items():
+            found, revision = now[key], now[key]["metadata"]["resourceVersion"]
+            if not is_users(expected) and int(revision) > int(loaded or stored["metadata"]["resourceVersion"]):
+                assert found["metadata"]["uid"] == expected["metadata"]["uid"], (path, key)
+                continue
+            if loaded:
+                expected["metadata"]["resourceVersion"] = revision
+            assert found == expected, (path, key)
+            compared.add(stored["kind"])
+    assert len(compared) >= KINDS_MIN
+
+
+def check_rules(master: Cluster) -> None:
+    """What the server derives from stored objects is in force, and it takes new writes."""
+    services = "/api/v1/namespaces/shop/services"
+    for taken in ({"clusterIP": "10.96.7.7"}, {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30077}]}):
+        body = {"metadata": {"name": "second"}, "spec": {"ports": [{"port": 80}]} | taken}
+        code, status = master.http("POST", services, body)
+        assert code == 422 and "already allocated" in status["message"], status
+    assert master.http("POST", services, {"metadata": {"name": "second"}, "spec": {"ports": [{"port": 80}]}})[0] == 201
+    as_ada = {"Impersonate-User": "ada"}
+    assert master.http("GET", "/api/v1/namespaces/shop/configmaps", headers=as_ada)[0] == 200
+    assert master.http("GET", "/api/v1/namespaces/shop/secrets", headers=as_ada)[0] == 403
+
+
+def check_raft_ca(master: Cluster, directory: Path) -> None:
+    config, address = load(str(master.data_dir)), f"{ADDRESS}:{master.port + 1}"
+    pki.ensure_leaf(directory, pki.member_leaf(config, "legacy"), *pki.ensure_authority(config.paths.pki))
+    eventually(lambda: not raft_port.accepts(address, directory / "legacy.crt"), WAIT_SECONDS)
+    assert raft_port.accepts(address, config.paths.pki / "raft.crt")
+
+
+@pytest.mark.parametrize("commit", ["7eed594", "5ec7ced"])
+def test_a_data_directory_opens_whole(commit: str, tmp_path: Path) -> None:
+    unpack(commit, tmp_path, "embedded")
+    master = master_in(tmp_path / "embedded")
+    with serving(KNARR, master):
+        check_objects(master, tmp_path / "embedded.json")
+        check_rules(master)
+        check_raft_ca(master, tmp_path)
+
+
+def test_a_snapshot_file_is_restored_whole(tmp_path: Path) -> None:
+    unpack("5ec7ced", tmp_path, "snapshot")
+    master = master_in(tmp_path / "data")
+    flags = ("--node-name", master.node, "--node-ip", ADDRESS, "--port", str(master.port), "--runtime", "hollow")
+    done = run(KNARR, "snapshot", "restore", tmp_path / "snapshot", "--data-dir", master.data_dir, *flags)
+    assert done.code == 0, done.err
+    with serving(KNARR, master):
+        check_objects(master, tmp_path / "snapshot.json")
+        check_rules(master)
+        check_raft_ca(master, tmp_path)
+
+
+def load_keys(server: Etcd, file: Path) -> int:
+    """Put the keys into an etcd, and return its revision."""
+    puts = []
+    for record in json.loads(file.read_text()):
+        key, value = (base64.b64encode(text.encode("latin-1")).decode() for text in record)
+        puts.append({"request_put": {"key": key, "value": value}})
+    for start in range(0, len(puts), PUTS_MAX):
+        response = call_etcd(server, "txn", {"success": puts[start : start + PUTS_MAX]})
+    return int(response["header"]["revision"])
+
+
+def test_an_etcd_prefix_opens_whole(tmp_path: Path) -> None:
+    unpack("5ec7ced", tmp_path, "etcd")
+    master = master_in(tmp_path / "etcd")
+    with etcd(tmp_path / "server") as server:
+        loaded = load_keys(server, tmp_path / "etcd-keys.json")
+        with serving(KNARR, master, *server.flags):
+            check_objects(master, tmp_path / "etcd.json", loaded)
+            check_rules(master)
