@@ -26,8 +26,9 @@ use crate::space::{CHANGE_BYTES, Space, Usage, record_hash};
 use crate::types::{KeySpace, LEVEL_PACKED, Record};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
-/// The maximum size of an unpacked page: one full page and one record.
-const PAGE_BYTES_MAX: usize = 64 << 20;
+/// The most memory that is reserved for the size that a page claims. A page holds all versions of a key, so it can be
+/// larger: then its buffer grows with what is really unpacked.
+const PAGE_RESERVED_BYTES_MAX: usize = 64 << 20;
 
 const HEAD: u8 = 0;
 const KEYS: u8 = 1;
@@ -286,7 +287,9 @@ struct Keys {
 }
 
 fn unpack(page: &[u8]) -> Result<Content, Malformed> {
-    let plain = zstd::bulk::decompress(page, PAGE_BYTES_MAX).map_err(|_| Malformed("snapshot page"))?;
+    let plain = zstd::bulk::decompress(page, PAGE_RESERVED_BYTES_MAX)
+        .or_else(|_| zstd::stream::decode_all(page))
+        .map_err(|_| Malformed("snapshot page"))?;
     let mut reader = Reader::new(plain.into());
     match reader.byte()? {
         HEAD => Ok(Content::Head(reader)),
