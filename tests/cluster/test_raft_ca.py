@@ -58,6 +58,6 @@ def test_a_server_ends_the_migration_by_itself(master: Cluster, forged: Path) ->
         path.unlink()
     done = master.up()
     assert done.code == 0, done.err
-    eventually(lambda: not (master.data_dir / "pki/member.crt").exists(), 60)
+    eventually(lambda: not (master.data_dir / "pki/member.crt").exists())
     assert (master.data_dir / "pki" / raft_ca.REQUIRED).exists()
     assert not raft_port.accepts(f"{ADDRESS}:{master.port + 1}", forged)

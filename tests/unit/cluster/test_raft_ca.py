@@ -163,9 +163,9 @@ def test_a_master_calls_a_peer_of_the_cluster_ca_only_until_the_migration_ends(f
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(raft_port.TIMEOUT_SECONDS)
         open_store(config).add_member("peer", f"127.0.0.1:{listener.getsockname()[1]}")
-        eventually(lambda: greeted(listener, peer / "member.crt"), 60)
+        eventually(lambda: greeted(listener, peer / "member.crt"))
         raft_ca.require(config)
-        eventually(lambda: greeted(listener, peer / "raft.crt"), 60)  # by now no older attempt is under way
+        eventually(lambda: greeted(listener, peer / "raft.crt"))  # by now no older attempt is under way
         assert not greeted(listener, peer / "member.crt")
 
 
@@ -175,14 +175,14 @@ def test_the_level_rises_when_the_last_member_has_the_raft_ca(founder: Config, t
     prepare(stranger)
     older = open_store(first, RAFT_CA_LEVEL - 1, tls=raft_ca.files(stranger))
     newer = open_store(second, invitation=older.add_member("second", second.member_address))
-    eventually(lambda: [each["voter"] for each in newer.members()[1]] == [True, True], 60)
+    eventually(lambda: [each["voter"] for each in newer.members()[1]] == [True, True])
     Member(newer).propose({"before": b"1"})
     assert Member(older).read("before")[0] == b"1"
     assert newer.standing()["level"] == RAFT_CA_LEVEL - 1
 
     older.close()
     again = open_store(first)
-    eventually(lambda: again.standing()["level"] >= RAFT_CA_LEVEL and newer.standing()["level"] >= RAFT_CA_LEVEL, 60)
+    eventually(lambda: again.standing()["level"] >= RAFT_CA_LEVEL and newer.standing()["level"] >= RAFT_CA_LEVEL)
     for config in (first, second):
         raft_ca.require(config)
         Member(newer).propose({config.node_name: b"2"})
