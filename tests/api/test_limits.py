@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 from knarr.testing.cluster import Cluster
-from targets import Target
+from targets import Answer, Target
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from teams import ANONYMOUS, CONTAINER, RBAC, ensure, named, rule, send
+from teams import ANONYMOUS, CONTAINER, RBAC, Object, ensure, named, rule, send
 
 CORE = "/api/v1/namespaces/default"
 ROLES = f"{RBAC}/namespaces/default/roles"
@@ -77,6 +77,92 @@ def test_moves_of_a_json_patch_are_bounded(server: Target) -> None:
             send(server, "", f"PATCH {CORE}/configmaps/large", moves * count, "application/json-patch+json").code
             == code
         )
+
+
+@pytest.mark.parametrize(
+    ("request_line", "body", "content_type", "code", "message"),
+    [
+        (f"POST {CORE}/configmaps", b" " * (3 << 20) + b"{}", "", 413, "limit is 3145728"),
+        (f"POST {CORE}/configmaps", b"[" * 100_000, "application/json", 400, "depth"),
+        (f"POST {CORE}/configmaps", b"[" * 100_000, "application/yaml", 400, ""),
+        (f"PATCH {ROLES}/author", [{}] * 10_001, "application/json-patch+json", 413, "10000"),
+    ],
+    ids=["body", "JSON nesting", "YAML nesting", "patch operations"],
+)
+def test_oversized_bodies_are_rejected(
+    server: Target, request_line: str, body: object, content_type: str, code: int, message: str
+) -> None:
+    response = send(server, "", request_line, body, content_type)
+    assert response.code == code and message in response.message
+
+
+def test_an_oversized_object_is_not_stored(server: Target) -> None:
+    response = server.http("POST", ROLES, named("oversized", rules=[rule("get", "x" * 1_600_000)]))
+    assert response.code >= 400 and "too large" in response.message
+    assert server.http("GET", f"{ROLES}/oversized").code == 404
+
+
+def test_a_long_url_is_rejected(server: Target) -> None:
+    assert server.http("GET", f"{CORE}/pods?labelSelector={'a' * 70_000}").code == 414
+
+
+def test_a_strategic_patch_repeats_an_item_only_so_often(server: Target) -> None:
+    ensure(server, f"{CORE}/podtemplates", "t", template={"spec": {"containers": [CONTAINER]}})
+    for count, code in ((100, 200), (101, 422)):
+        containers = [{"name": "c", "env": [{"name": name}]} for name in words(count)]
+        patch = {"template": {"spec": {"containers": containers}}}
+        response = send(server, "", f"PATCH {CORE}/podtemplates/t", patch, "application/strategic-merge-patch+json")
+        assert response.code == code
+
+
+def test_a_watch_counts_once_for_each_value_of_its_selector(server: Target) -> None:
+    ensure(server, ROLES, "watcher", rules=[rule("watch", "pods")])
+    binding = {"roleRef": {"kind": "Role", "name": "watcher"}, "subjects": [{"kind": "User", "name": "watcher"}]}
+    ensure(server, f"{RBAC}/namespaces/default/rolebindings", "watcher", **binding)
+    response = send(server, "watcher", f"GET {CORE}/pods?watch=1&labelSelector={','.join('a' * 10_001)}")
+    assert (response.code, response.headers["retry-after"]) == (429, "1")
+    assert "the limit of 10000 watches and streams" in response.message
+
+
+def create_custom(server: Target, group: str, schema: Object, spec: object) -> Answer:
+    """Define a kind with this schema for `spec`, and send an object of it."""
+    root = {"openAPIV3Schema": {"type": "object", "properties": {"spec": schema}}}
+    version = {"name": "v1", "served": True, "storage": True, "schema": root}
+    names = {"kind": "Thing", "plural": "things"}
+    definition = {"group": f"{group}.example", "scope": "Cluster", "names": names, "versions": [version]}
+    ensure(
+        server, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", f"things.{group}.example", spec=definition
+    )
+    thing = named("t", apiVersion=f"{group}.example/v1", kind="Thing", spec=spec)
+    return send(server, "", f"POST /apis/{group}.example/v1/things", thing)
+
+
+def test_defaults_are_not_multiplied_without_bound(server: Target) -> None:
+    item = {"type": "object", "properties": {"a": {"type": "string", "default": "x" * 100_000}}}
+    schema = {"type": "array", "items": item}
+    assert create_custom(server, "defaults", schema, [{}]).json()["spec"] == [{"a": "x" * 100_000}]
+    response = create_custom(server, "defaults", schema, [{}] * 1_000)
+    assert response.code == 400 and "defaults would add more than 3145728 bytes" in response.message
+
+
+@pytest.mark.parametrize(
+    ("group", "item"),
+    [
+        ("enumeration", {"type": "string", "enum": words(10_000)}),
+        ("rule", {"type": "string", "x-kubernetes-validations": [{"rule": "false", "message": "x" * 100_000}]}),
+    ],
+)
+def test_errors_do_not_repeat_a_schema_without_bound(server: Target, group: str, item: Object) -> None:
+    response = create_custom(server, group, {"type": "array", "items": item}, ["x"] * 1_000)
+    assert response.code == 422 and len(response.body) < 4 << 20
+
+
+def test_errors_do_not_repeat_a_long_key(server: Target) -> None:
+    texts = {"type": "array", "items": {"type": "string"}, "x-kubernetes-list-type": "set"}
+    response = create_custom(
+        server, "keys", {"type": "object", "additionalProperties": texts}, {"k" * 100_000: words(100) * 2}
+    )
+    assert response.code == 422 and len(response.json()["details"]["causes"]) == 100 and len(response.body) < 1 << 20
 
 
 @pytest.mark.parametrize("user", [ANONYMOUS, "nobody", ""])

@@ -537,6 +537,16 @@ mod tests {
     }
 
     #[test]
+    fn errors_end_at_their_limit_and_forgiven_ones_do_not_count() {
+        let item = value!({"type": "string", "enum": [("x".repeat(ERROR_BYTES_MAX / 4))]});
+        let schema = value!({"type": "object", "properties": {"a": {"type": "array", "items": (item)}, "b": {"type": "string"}}});
+        let wrong = Value::List(vec!["y".into(); 100]);
+        assert_eq!(errors(schema.clone(), value!({"a": (wrong.clone())}), None).len(), 4);
+        let (old, new) = (value!({"a": (wrong.clone())}), value!({"a": (wrong), "b": 1}));
+        assert!(matches!(&errors(schema, new, Some(old))[..], [only] if only.starts_with("b: ")));
+    }
+
+    #[test]
     fn the_best_alternative_is_reported() {
         let schema = value!({"type": "object", "oneOf": [
             {"required": ["a"], "properties": {"a": {"minimum": 5}}}, {"required": ["b"]},

@@ -273,3 +273,23 @@ fn sort_all(value: &mut Value) {
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use knarr_value::value;
+
+    #[test]
+    fn nested_defaults_are_counted_without_being_built() {
+        let mut schema = value!({"type": "string", "default": "x"});
+        for level in 0..10 {
+            let item = value!({"type": "object", "properties": {"a": (schema)}});
+            schema = value!({"type": "array", "items": (item), "default": (Value::List(vec![value!({}); 100]))});
+            let root = Node::build(&value!({"type": "object", "properties": {"a": (schema.clone())}}), true);
+            let mut object = value!({});
+            assert_eq!(growth(&object, &root) > DEFAULT_BYTES_MAX, level >= 2);
+            fill(&mut object, &root);
+            assert_eq!(object.get("a").is_none(), level >= 2);
+        }
+    }
+}
