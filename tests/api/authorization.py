@@ -137,12 +137,13 @@ def differences(target: Target, recording: Iterable[str]) -> Iterator[str]:
         for line in recording:
             user, method, url, recorded, *visible = line.split()
             code, objects = sender.send(user, method, url)
-            if not is_right(method, url.partition("?")[0], (int(recorded), set(visible)), (code, objects)):
+            if not is_right(method, url, (int(recorded), set(visible)), (code, objects)):
                 yield f"{line}: got {code} {sorted(objects)}"
 
 
-def is_right(method: str, path: str, recorded: tuple[int, set[str]], response: tuple[int, set[str]]) -> bool:
+def is_right(method: str, url: str, recorded: tuple[int, set[str]], response: tuple[int, set[str]]) -> bool:
     (expected, visible), (code, objects) = recorded, response
+    path = url.partition("?")[0]
     if expected in (401, 403):
         return code in (401, 403, 404)
     if expected < 300 and "%" not in path and not ("/watch/" in path and method != "GET"):
@@ -150,9 +151,11 @@ def is_right(method: str, path: str, recorded: tuple[int, set[str]], response: t
     if expected < 300 or (method, expected) == ("HEAD", 405):  # knarr serves HEAD like GET
         return objects <= visible
     if expected == 404:
-        return code == 404 or (code == 403 and "%2F" in path)
-    # In a watch of one object, knarr also applies a field selector that lacks its name.
-    return code >= 400 or (expected == 400 and "/watch/" in path)
+        # For these paths Kubernetes authorizes something else before it finds no route.
+        return code == 404 or (code == 403 and ("%" in path or "1/proxy/" in path))
+    if expected == 400 and method in ("GET", "DELETE") and ("/watch/" in path or "metadata.namespace" in url):
+        return not objects  # authorized by both; knarr applies a field selector that Kubernetes rejects
+    return code >= 400
 
 
 def main() -> None:

@@ -37,7 +37,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
     }
     match method.as_str() {
         // A cold route would respond with a list, which was not authorized.
-        _ if kind.virtual_kind && verb != "watch" => Route::Cold,
+        _ if kind.virtual_kind && (verb != "watch" || found.watch_prefix) => Route::Cold,
         _ if kind.custom.is_some() && all_namespaces && !matches!(verb, "list" | "watch") => Route::NotFound,
         _ if kind.virtual_kind || !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,
         "GET" | "HEAD" => Route::Object,
