@@ -57,8 +57,9 @@ def test_the_group_of_administrators_is_found_in_every_string_type(shared: Targe
     assert create(shared, "", pem_of(subject)) == 403
 
 
-def test_no_certificate_is_requested_for_the_group_of_members(shared: Target) -> None:
-    code = create(shared, "", pem_of("CN=ada,O=knarr:masters"))
+@pytest.mark.parametrize("group", ["knarr:masters", "system:bootstrappers:knarr:masters"])
+def test_no_certificate_is_requested_for_a_group_of_masters(shared: Target, group: str) -> None:
+    code = create(shared, "", pem_of(f"CN=ada,O={group}"))
     assert code == (201 if shared.foreign else 403)  # the group means nothing to Kubernetes
 
 

@@ -16,6 +16,8 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 const NODE_SIGNERS: [&str; 2] = ["kubernetes.io/kubelet-serving", "kubernetes.io/kube-apiserver-client-kubelet"];
 /// The prefix of the groups by which masters are recognized outside of the API.
 const RESERVED_GROUPS: &str = "knarr:";
+/// The group of a token for masters. Whoever joins with it gets the CA's key.
+const JOINING_MASTERS: &str = "system:bootstrappers:knarr:masters";
 
 /// Checks the subject of a new, valid CertificateSigningRequest. Errors: the reason for a 403.
 pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
@@ -23,7 +25,8 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
     let subject = || Subject::parse(request.str_at(&["spec", "request"])).ok_or("failed to parse CSR");
     if signer == CLIENT_SIGNER {
         let groups = subject()?.organizations;
-        if let Some(group) = groups.iter().find(|group| *group == MASTERS || group.starts_with(RESERVED_GROUPS)) {
+        let reserved = |group: &str| group == MASTERS || group == JOINING_MASTERS || group.starts_with(RESERVED_GROUPS);
+        if let Some(group) = groups.iter().find(|group| reserved(group)) {
             return Err(format!("use of {signer} signer with {group} group is not allowed"));
         }
     }

@@ -123,6 +123,7 @@ def test_a_denied_request_is_not_signed() -> None:
         (CLIENT, "server auth", asked("a", "b"), "invalid usage for client certificate: server auth"),
         (CLIENT, "key encipherment", asked("a", "b"), "missing required usage for client certificate: client auth"),
         (CLIENT, "client auth", asked("a", "knarr:masters"), "subject organization knarr:masters is reserved"),
+        (CLIENT, "client auth", asked("a", "system:bootstrappers:knarr:masters"), "subject organization system:boot"),
         (CLIENT, "client auth", asked("a", "system:masters"), "subject organization system:masters is reserved"),
         (CLIENT, "client auth", base64.b64encode(base64.b64decode(asked("a", "b")) * 2).decode(), "unable to parse"),
         (CLIENT, "client auth", "bm90aGluZw==", "unable to parse certificate request"),

@@ -22,6 +22,7 @@ from knarr.controllers._certificates import CLIENT, KUBELET_SERVING
 from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, load_single_request
 
 _RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
+_JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins with this group gets the CA's key
 _SIGNATURE, _ENCIPHERMENT = "digital signature", "key encipherment"
 _CLIENT_AUTH, _SERVER_AUTH = "client auth", "server auth"
 _LIFETIME_MIN, _LIFETIME_MAX = timedelta(minutes=10), timedelta(days=LEAF_DAYS)
@@ -123,7 +124,7 @@ def _validate_client(subject: x509.Name, usages: Sequence[str]) -> None:
     if _CLIENT_AUTH not in usages:
         raise Rejected(f"missing required usage for client certificate: {_CLIENT_AUTH}")
     for group in _values(subject, NameOID.ORGANIZATION_NAME):
-        if group == "system:masters" or group.startswith(_RESERVED_GROUPS):
+        if group in ("system:masters", _JOINING_MASTERS) or group.startswith(_RESERVED_GROUPS):
             raise Rejected(f"subject organization {group} is reserved for the cluster's masters")
 
 
