@@ -16,6 +16,8 @@ use crate::shares::{Pool, Units};
 const QUEUED_MAX: usize = 2_000;
 /// Bytes of the objects that a user is writing. The store writes in order, so others' writes wait for these.
 const WRITE_BYTES_MAX: u32 = 2 << 20;
+/// Smaller writes, such as Lease updates, do not wait for these. The limit of requests in progress bounds them.
+const SMALL_WRITE_BYTES: usize = 4 << 10;
 /// After a user's requests have computed for this long on the I/O threads, all other work gets a turn.
 const SLICE_NANOSECONDS: u64 = 1_000_000;
 /// A request that computes for this long was expensive, although it did not look so.
@@ -80,8 +82,8 @@ impl Account {
     }
 
     /// Waits until the user may write an object of this size.
-    pub async fn write(&self, bytes: usize) -> Units {
-        self.write_bytes.take(units(bytes)).await
+    pub async fn write(&self, bytes: usize) -> Option<Units> {
+        if bytes <= SMALL_WRITE_BYTES { None } else { Some(self.write_bytes.take(units(bytes)).await) }
     }
 
     /// Whether a recent request of the user has kept an I/O thread busy for long.
@@ -154,6 +156,16 @@ mod tests {
         let before_other = tokio::spawn(async move { seen.load(Ordering::Relaxed) }).await.expect("no panic");
         futures_util::future::join_all(requests).await;
         assert_eq!((before_other, done.load(Ordering::Relaxed)), (1, 20));
+    }
+
+    #[tokio::test]
+    async fn a_small_write_does_not_wait_for_large_ones() {
+        use futures_util::FutureExt;
+
+        let account = Account::new(&FlowLimits::default());
+        let _large = account.write(WRITE_BYTES_MAX as usize).await;
+        assert!(account.write(SMALL_WRITE_BYTES).now_or_never().is_some());
+        assert!(account.write(SMALL_WRITE_BYTES + 1).now_or_never().is_none());
     }
 
     #[test]

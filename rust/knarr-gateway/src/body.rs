@@ -28,6 +28,19 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 /// Bytes returned at once. HTTP/2 buffers everything it gets while the client does not read, regardless of the size.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 
+/// Takes the next frame. The frames of large bytes are copies, because a slice in HTTP/2's buffer would keep all of them
+/// in memory, also after they have stopped counting as unread.
+fn take_frame(bytes: &mut Bytes) -> Bytes {
+    if bytes.len() <= FRAME_BYTES_MAX {
+        return std::mem::take(bytes);
+    }
+    let frame = Bytes::copy_from_slice(&bytes.split_to(FRAME_BYTES_MAX));
+    if bytes.len() <= FRAME_BYTES_MAX {
+        *bytes = Bytes::copy_from_slice(&bytes[..]);
+    }
+    frame
+}
+
 /// The body of a response. Keep it small, because every idle stream has one.
 pub enum ReplyBody {
     Empty,
@@ -125,14 +138,14 @@ impl Body for ReplyBody {
         let next = match &mut *self {
             Self::Empty => None,
             Self::One(bytes) => {
-                let piece = bytes.split_to(bytes.len().min(FRAME_BYTES_MAX));
+                let piece = take_frame(bytes);
                 if bytes.is_empty() {
                     *self = Self::Empty;
                 }
                 Some(piece)
             }
             Self::Many(chunks) => match chunks.front_mut() {
-                Some(large) if large.len() > FRAME_BYTES_MAX => Some(large.split_to(FRAME_BYTES_MAX)),
+                Some(large) if large.len() > FRAME_BYTES_MAX => Some(take_frame(large)),
                 _ => chunks.pop_front(),
             },
             Self::Watch(watch) => return watch.poll(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
@@ -273,10 +286,15 @@ impl WatchBody {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let first = match self.next(cx) {
+        let mut first = match self.next(cx) {
             Poll::Ready(Some(bytes)) => bytes,
             other => return other,
         };
+        if first.len() > FRAME_BYTES_MAX {
+            let frame = take_frame(&mut first);
+            self.held = Some(first);
+            return Poll::Ready(Some(frame));
+        }
         let mut joined: Option<BytesMut> = None;
         // A poll that finds nothing registers the waker. Collected frames are sent first, and then hyper polls again.
         while let Poll::Ready(Some(next)) = self.next(cx) {

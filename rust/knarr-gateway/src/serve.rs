@@ -433,7 +433,7 @@ impl Gateway {
     async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
         let bytes = offload::object_bytes(&self.machinery, &request);
         let _writing = match account(&call.client) {
-            Some(account) if request.verb.mutates() => Some(account.write(bytes).await),
+            Some(account) if request.verb.mutates() => account.write(bytes).await,
             _ => None,
         };
         // A request that decodes nothing is never the slow one.

@@ -344,6 +344,25 @@ async fn answers_that_nobody_reads_are_let_go() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_initial_objects_of_an_unread_watch_count_with_their_size() {
+    let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };
+    let world = World::with("127.0.0.1:0", flow, Duration::from_secs(60));
+    let admin = world.admin();
+    let path = "/api/v1/namespaces/default/configmaps";
+    for name in ["a", "b", "c"] {
+        let body = format!(r#"{{"metadata":{{"name":"{name}"}},"data":{{"a":"{}"}}}}"#, "x".repeat(600_000));
+        assert_eq!(admin.ask("POST", path, &[JSON], &body).await.0, 201);
+    }
+    let mut lazy = admin.h2_taking(1 << 10).await;
+    let mut unread = Vec::new();
+    for _ in 0..2 {
+        let watch = admin.request("GET", &format!("{path}?watch=1"), &[], "");
+        unread.push(lazy.send_request(watch).await.expect("headers"));
+    }
+    assert_eq!(unread.iter().map(|response| response.status().as_u16()).collect::<Vec<_>>(), [200, 429]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unread_lists_of_one_user_leave_room_for_others() {
     let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };
     let world = World::with("127.0.0.1:0", flow, Duration::from_secs(60));

@@ -96,6 +96,8 @@ enum Backlog {
 
 struct InitialState {
     objects: std::vec::IntoIter<(Bytes, Arc<Record>)>,
+    /// The size of the largest object.
+    largest: usize,
     bookmark: bool,
 }
 
@@ -143,9 +145,10 @@ impl Watcher {
             state.wheel.add(next, (class, slot));
             (class, slot, end, forgotten)
         };
-        let initial = spec
-            .initial
-            .map(|initial| Box::new(InitialState { objects: initial.objects.into_iter(), bookmark: initial.bookmark }));
+        let initial = spec.initial.map(|Initial { objects, bookmark }| {
+            let largest = objects.iter().map(|(_, record)| record.value.len()).max().unwrap_or(0);
+            Box::new(InitialState { objects: objects.into_iter(), largest, bookmark })
+        });
         let mut watcher = Self {
             shared,
             resource,
@@ -187,9 +190,10 @@ impl Watcher {
     }
 
     /// The approximate size in bytes of the initial objects, until they have been delivered. The store shares these
-    /// records, but the longer nobody reads them, the more of them exist only for this watch.
+    /// records, but the longer nobody reads them, the more of them exist only for this watch. It also has its
+    /// own frames of up to two objects.
     pub fn initial_bytes(&self) -> usize {
-        self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES)
+        self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES + 2 * initial.largest)
     }
 
     /// The next frame. `None` when the watch's time is over, and also after `End`.
