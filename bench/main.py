@@ -30,6 +30,8 @@ PARTS = {
     "rules": "bench.scheduler:measure_rules",
     "scaling": "bench.limits.scaling:measure",
     "isolation": "bench.limits.isolation:measure",
+    "network": "bench.network:measure",
+    "images": "bench.images:measure",
     "install": "bench.install:measure",
 }
 """The name of a section to the function that measures it: (empty directory) -> list of figures."""

@@ -203,13 +203,18 @@ def require_containers() -> None:
         raise Unavailable(problem[0])
 
 
-def load_images(data_dir: Path, kubeconfig: Path, node: str, address: str) -> None:
-    """Import the local images into the containerd of a data directory. Builds them if they are missing."""
-    from knarr.agent import AgentConfig
-    from knarr.agent.containerd import Containerd, import_images
-
+def local_images() -> Path:
+    """The archive of the examples' image, which is built if it is missing."""
     if not IMAGES.exists():
         IMAGES.parent.mkdir(exist_ok=True)
         subprocess.run([sys.executable, ROOT / "deploy" / "images" / "build.py", IMAGES], check=True)
+    return IMAGES
+
+
+def load_images(data_dir: Path, kubeconfig: Path, node: str, address: str) -> None:
+    """Import the local images into the containerd of a data directory."""
+    from knarr.agent import AgentConfig
+    from knarr.agent.containerd import Containerd, import_images
+
     config = AgentConfig(kubeconfig=kubeconfig, node_name=node, node_ip=address, data_dir=data_dir)
-    import_images(Containerd(config).endpoint, IMAGES)
+    import_images(Containerd(config).endpoint, local_images())

@@ -19,7 +19,7 @@ install_packages debootstrap=debootstrap bash-static=bash-static \
 build
 
 checkout=$PWD cache=$PWD/.cache/conformance
-export PYTHONPATH="$checkout:$checkout/tests"
+export PYTHONPATH="$checkout"
 if [ ! -d "$cache/debian" ]; then
     say "downloading the base of the test images"
     rm -rf --one-file-system "$cache/debian.new"

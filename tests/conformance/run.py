@@ -9,48 +9,25 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from pathlib import Path
 
-from clusters import KUBECTL, logs
-from knarr.agent.containerd import import_images
-
 from bench import results
+from bench.hosts import two_hosts
+from bench.processes import exit_on_sigterm
 from bench.programs import ROOT, program
-from tests.cluster.hosts import HostCluster, hosts
-from tests.cluster.nodes import joined
 from tools import gen_results
 
 PASSES = Path(__file__).with_name("passes.txt")
 CACHE = ROOT / ".cache" / "conformance"
 SERIAL = "Serial || Disruptive"
 REASON_CHARACTERS_MAX = 300
-
-
-@contextmanager
-def cluster(out: Path) -> Iterator[HostCluster]:
-    """The first of two hosts that have the suite's images. Some tests need a second node."""
-    with tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch, hosts(2) as [one, two]:
-        first = HostCluster(Path(scratch, "node-1"), one[1], 6443, "cri", namespace=one[0])
-        try:
-            done = first.up()
-            assert done.code == 0, done.err + logs(first)
-            with joined(first, Path(scratch, "node-2"), "node-2", two[1], two[0]) as second:
-                try:
-                    for host in (first, second):
-                        import_images(f"unix://{host.socket}", CACHE / "images.tar")
-                    yield first
-                finally:
-                    for host in (first, second):
-                        shutil.copytree(host.data_dir / "logs", out / host.node, dirs_exist_ok=True)
-        finally:
-            first.down("--purge")
 
 
 def run(prefix: Sequence[str], kubeconfig: Path, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str | None]:
@@ -61,7 +38,8 @@ def run(prefix: Sequence[str], kubeconfig: Path, ginkgo_flags: Sequence[str], ou
     command: list[str | Path] = [
         *prefix, program("ginkgo"), *ginkgo_flags, "--timeout=3h", "--no-color", "--silence-skips",
         "--poll-progress-after=0", f"--json-report={report.name}", f"--output-dir={out}", program("e2e.test"), "--",
-        f"--kubeconfig={kubeconfig}", f"--kubectl-path={KUBECTL}", "--provider=skeleton", "--disable-log-dump",
+        f"--kubeconfig={kubeconfig}", f"--kubectl-path={os.environ['KUBECTL']}", "--provider=skeleton",
+        "--disable-log-dump",
     ]  # fmt: skip
     with open(out / "log.txt", "wb") as log:
         subprocess.run(command, stdout=log, stderr=log, check=False)
@@ -113,8 +91,16 @@ def main() -> int:
     out, origin = options.out.resolve(), results.Origin.now("sh tests/conformance.sh --all")
     names = [] if options.all or options.focus else options.list.read_text().splitlines()
     focus = [re.escape(name) for name in names] or [options.focus or r"\[Conformance\]"]
-    with cluster(out) as first:
-        reasons = run_all(first.prefix, first.kubeconfig, focus, options.procs, out)
+    exit_on_sigterm()
+    with (
+        tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch,
+        two_hosts(Path(scratch), CACHE / "images.tar") as hosts,  # some tests need a second node
+    ):
+        try:
+            reasons = run_all(hosts[0].prefix, hosts[0].kubeconfig, focus, options.procs, out)
+        finally:
+            for host in hosts:
+                shutil.copytree(host.data_dir / "logs", out / host.node, dirs_exist_ok=True)
     reasons |= {name: "it did not run" for name in names if name not in reasons}
     passed = [name for name, reason in reasons.items() if reason is None]
     failed = sorted(name for name, reason in reasons.items() if reason is not None)
