@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-_DIGITS_MAX: Final = 18  # what always fits into 64 bits
+NUMBER_MAX: Final = 2**63 - 1
+_DIGITS_MAX: Final = len(str(NUMBER_MAX))
 
 
 def number(text: str | None, default: int = 0) -> int:
-    """A decimal number without a sign, or the default."""
-    return int(text) if text and len(text) <= _DIGITS_MAX and text.isascii() and text.isdigit() else default
+    """A decimal number without a sign that fits into an int64, or the default."""
+    if not text or len(text) > _DIGITS_MAX or not text.isascii() or not text.isdigit():
+        return default
+    return int(text) if int(text) <= NUMBER_MAX else default

@@ -17,7 +17,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from knarr.client.protocol import Object
-from knarr.controllers._annotations import number
+from knarr.controllers._annotations import NUMBER_MAX, number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HASH, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers._ownership import adoptable, beside
@@ -147,7 +147,7 @@ def _resized(work: _Work) -> bool:
 def _ensure_new(work: _Work, *, create: bool) -> bool:
     """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
     deployment, new = work.deployment, work.new
-    revision = max((number(row.annotation(REVISION)) for row in work.old), default=0) + 1
+    revision = min(max((number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
     if new is None:
         if create:
             _create(work, revision)

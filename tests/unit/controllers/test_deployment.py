@@ -11,6 +11,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.controllers import deployment, replicaset
@@ -53,6 +54,20 @@ def test_a_first_reconcile_creates_the_set_and_notes_revision_one() -> None:
     (found,) = w.of(DEPLOYMENTS)
     reasons = {c["type"]: c["reason"] for c in found["status"]["conditions"]}
     assert reasons == {"Available": "MinimumReplicasUnavailable", "Progressing": "NewReplicaSetCreated"}
+
+
+@pytest.mark.parametrize(("adopted", "following"), [(10**18 - 1, 10**18), (2**62, 2**62 + 1), (2**63 - 1, 2**63 - 1)])
+def test_the_revision_follows_any_int64_of_an_adopted_set(adopted: int, following: int) -> None:
+    w, key = world(), "deployment.kubernetes.io/revision"
+    old = body(1, "old")["spec"]
+    metadata = {"name": "old", "namespace": "n", "labels": {"app": "web"}, "annotations": {key: str(adopted)}}
+    w.put(
+        REPLICA_SETS, {"metadata": metadata, "spec": {name: old[name] for name in ("replicas", "selector", "template")}}
+    )
+    w.put(DEPLOYMENTS, body(1))
+    settle(w)
+    assert images(w) == ["a"]
+    assert w.of(DEPLOYMENTS)[0]["metadata"]["annotations"][key] == str(following)
 
 
 def test_it_completes_rolls_and_rolls_back() -> None:
