@@ -18,6 +18,7 @@ REVIEWS = "/apis/authorization.k8s.io/v1"
 OWNER = {"apiVersion": "v1", "kind": "Node", "name": "other", "uid": "u"}
 MIRROR = "kubernetes.io/config.mirror"
 APPARMOR = "container.apparmor.security.beta.kubernetes.io/c"
+RANGE = "192.0.2.0/25"
 LABELLED = {"metadata": {"labels": {"new": "label"}}}
 
 
@@ -54,7 +55,9 @@ def test_generated_requests_get_no_more_than_from_kube_apiserver(shared: Target)
         (NODE, f"PATCH {A}/pods/mine/status", {"metadata": {"annotations": {MIRROR: "x"}}}, 422),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"configSource": {"configMap": {"name": "c"}}}}, 403),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"podCIDR": "x }"}}, 422),
+        (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"podCIDRs": ["192.0.2.0/25", "192.0.2.128/25"]}}, 422),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"podCIDRs": ["192.0.2.0/25", "2001:db8::/64"]}}, 200),
+        (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"externalID": "x"}}, 422),
         (NODE, "PATCH /api/v1/nodes/mine", {"spec": {"taints": [{"key": "a", "effect": "NoSchedule"}]}}, 403),
         (NODE, "PATCH /api/v1/nodes/mine/status", {"metadata": {"labels": {"node-role.kubernetes.io/a": ""}}}, 403),
         (NODE, "PATCH /api/v1/nodes/mine/status", {"metadata": {"ownerReferences": [OWNER]}}, 403),
@@ -100,6 +103,17 @@ def test_the_pod_range_of_a_node_is_set_once(shared: Target) -> None:
 
 
 @pytest.mark.parametrize(
+    "spec", [{"podCIDR": RANGE}, {"podCIDRs": [RANGE]}, {"podCIDR": RANGE, "podCIDRs": ["0.0.0.0/0"]}]
+)
+def test_the_two_fields_for_pod_ranges_agree(shared: Target, spec: Object) -> None:
+    for response in (
+        send(shared, NODE, "PATCH /api/v1/nodes/mine", {"spec": spec}),
+        send(shared, "", "POST /api/v1/nodes", named("new", spec=spec)),
+    ):
+        assert response.json()["spec"].items() >= {"podCIDR": RANGE, "podCIDRs": [RANGE]}.items()
+
+
+@pytest.mark.parametrize(
     ("selector", "allowed"),
     [
         ({"rawSelector": "spec.nodeName=mine"}, True),
@@ -122,6 +136,12 @@ def test_the_listed_rules_of_a_node_are_incomplete(shared: Target) -> None:
 def test_the_verb_watch_does_not_list_metrics(shared: Target) -> None:
     response = send(shared, "watcher", "GET /apis/metrics.k8s.io/v1beta1/nodes?watch=1")
     assert response.code == (404 if shared.foreign else 405)  # kube-apiserver alone has no metrics
+
+
+def test_a_mirror_pod_gets_no_ephemeral_container(shared: Target) -> None:
+    ensure(shared, f"{A}/pods", "mirror", metadata={"annotations": {MIRROR: "x"}}, spec=POD | {"nodeName": "third"})
+    body = {"spec": {"ephemeralContainers": [{"name": "e", "image": "i"}]}}
+    assert "static pods do not" in send(shared, "admin", f"PATCH {A}/pods/mirror/ephemeralcontainers", body).message
 
 
 def test_apply_needs_the_verb_create_only_for_a_new_object(shared: Target) -> None:

@@ -2,21 +2,7 @@
 
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, copy, steps
 from knarr.declare.kind import status
-from knarr.declare.rules import (
-    at,
-    each_new,
-    first,
-    immutable,
-    is_set,
-    meta_create,
-    meta_update,
-    native,
-    not_,
-    same,
-    text,
-    unique,
-    when,
-)
+from knarr.declare.rules import at, each_new, first, immutable, meta_create, meta_update, native, text, unique
 
 from ..._shared.scheduling import TAINT
 
@@ -24,17 +10,15 @@ from ..._shared.scheduling import TAINT
 # compatibility.
 _TAINTS = native("nodeTaints")
 _AMOUNTS = at("status", at("capacity", native("resourceAmounts")), at("allocatable", native("resourceAmounts")))
-_CIDR = at("spec.podCIDR", text("cidr"))
+_CIDRS = first(each_new(text("cidr", empty=True)), native("nodeRanges"))
 _CIDR_ONCE = immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True)
+_ALIGN_CIDRS = steps.native("nodeRanges")
 _UPDATE = (
     meta_update(),
     _AMOUNTS,
     at("status.addresses", unique(show="item")),
-    first(
-        at("spec.podCIDRs", each_new(text("cidr", empty=True)), _CIDR_ONCE),
-        when(not_(same("spec.podCIDR", "old:spec.podCIDR")), _CIDR),
-        at("spec.podCIDR", when(is_set(), _CIDR_ONCE)),
-    ),
+    first(at("spec.podCIDRs", _CIDRS, _CIDR_ONCE), at("spec.podCIDR", _CIDR_ONCE)),
+    at("spec.externalID", immutable("may not be updated", forbidden=True)),
     at(
         "spec.providerID",
         immutable('node updates may not change providerID except from "" to valid', forbidden=True, once_set=True),
@@ -58,12 +42,13 @@ KIND = Kind(
         meta_create("dns1123Subdomain", namespaced=False),
         _TAINTS,
         _AMOUNTS,
-        first(at("spec.podCIDRs[*]", text("cidr", empty=True)), _CIDR),
+        at("spec.podCIDRs", _CIDRS),
     ),
     update=_UPDATE,
     behavior="node",
     # A new node may include its status, because kubelets register with theirs.
-    prepare_update=(steps.keep("status"),),
+    prepare_create=(_ALIGN_CIDRS,),
+    prepare_update=(steps.keep("status"), _ALIGN_CIDRS),
     subresources=(status(*_UPDATE), Subresource("proxy", cold=True)),
     selectable=(Selectable("spec.unschedulable", default="false"),),
     columns=(

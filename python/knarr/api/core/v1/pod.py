@@ -85,6 +85,7 @@ KIND = Kind(
     prepare_status=(
         steps.keep("metadata.deletionTimestamp"),
         steps.keep("metadata.ownerReferences"),
+        steps.keep("status.extendedResourceClaimStatus"),  # its feature gate is off
         steps.native("podStatusUpdate"),
     ),
     subresources=(
@@ -93,7 +94,7 @@ KIND = Kind(
         Subresource("eviction", cold=True),
         Subresource(
             "ephemeralcontainers",
-            update=(meta_update(), at("spec", apply("PodSpec.ephemeral"))),
+            update=(meta_update(), native("ephemeralNotStatic"), at("spec", apply("PodSpec.ephemeral"))),
             changes=("spec.ephemeralContainers",),
             prepare=(*steps.KEEP_METADATA, DROP_GATED),
         ),
