@@ -19,7 +19,7 @@ use crate::account::Account;
 use crate::connections::{self, Busy};
 use crate::flow::FlowLimits;
 use crate::query::Query;
-use crate::shares::make_room;
+use crate::shares::{make_room, share_holder};
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch counts once more for this many bytes of its selectors, which stay in memory.
@@ -104,10 +104,11 @@ impl Clients {
         make_room(&mut known.clients, |client| {
             Arc::strong_count(client) > 1 || client.due.load(Ordering::Relaxed) > now
         });
-        let account = known.accounts.get(&user.name).and_then(Weak::upgrade).unwrap_or_else(|| {
+        let holder = share_holder(&user.name);
+        let account = known.accounts.get(holder).and_then(Weak::upgrade).unwrap_or_else(|| {
             let account = Arc::new(Account::new(&self.limits));
             make_room(&mut known.accounts, |account| account.strong_count() > 0);
-            known.accounts.insert(user.name.clone(), Arc::downgrade(&account));
+            known.accounts.insert(holder.to_owned(), Arc::downgrade(&account));
             account
         });
         let client = Arc::new(Client { account, connections: 0.into(), streams: 0.into(), due: 0.into() });

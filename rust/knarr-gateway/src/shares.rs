@@ -85,6 +85,16 @@ impl Pool {
     }
 }
 
+/// Whose share a user's requests take. The ServiceAccounts of a namespace have one together, because whoever can create
+/// them could otherwise take every share. Those of kube-system are the cluster's components.
+pub fn share_holder(user: &str) -> &str {
+    const PREFIX: &str = "system:serviceaccount:";
+    match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
+        None | Some(("kube-system", _)) => user,
+        Some((namespace, _)) => &user[..=PREFIX.len() + namespace.len()],
+    }
+}
+
 pub struct Shares {
     total: Arc<Pool>,
     share: u32,
@@ -136,6 +146,7 @@ impl Shares {
     }
 
     fn share_of(&self, user: &str) -> Arc<Pool> {
+        let user = share_holder(user);
         let mut users = self.users.lock();
         if let Some(share) = users.get(user).and_then(Weak::upgrade) {
             return share;
@@ -152,6 +163,14 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+
+    #[test]
+    fn the_service_accounts_of_a_namespace_have_one_share() {
+        let shares = Shares::new(10, 1);
+        let accounts = ["team:a", "team:b", "team-2:a", "kube-system:a", "kube-system:b"];
+        let held = accounts.map(|account| shares.try_reserve(&format!("system:serviceaccount:{account}"), 1));
+        assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, true]);
+    }
 
     #[tokio::test]
     async fn a_request_waits_only_while_the_queue_moves() {
