@@ -14,7 +14,7 @@ use knarr_watch::{WatchItem, Watcher};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::clients::StreamGuard;
+use crate::connections::StreamGuard;
 use crate::gathering::Company;
 use crate::shares::Reservation;
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
@@ -16,7 +16,6 @@ use knarr_machinery::Status;
 use parking_lot::Mutex;
 
 use crate::account::Account;
-use crate::connections::{self, Busy};
 use crate::flow::FlowLimits;
 use crate::query::Query;
 use crate::shares::{make_room, share_holder};
@@ -47,13 +46,6 @@ impl Drop for Usage {
     }
 }
 
-/// What a stream holds until it ends.
-#[derive(Default)]
-pub struct StreamGuard {
-    pub usage: Option<Usage>,
-    pub busy: Option<Busy>,
-}
-
 #[derive(Default)]
 struct Known {
     /// By a keyed hash of the user's name and the pod or host.
@@ -67,6 +59,25 @@ pub struct Clients {
     started: Instant,
     hasher: RandomState,
     known: Mutex<Known>,
+}
+
+/// The number of files that this process may open now.
+pub fn files_max() -> usize {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
+    // SAFETY: the pointer is to a live rlimit, which getrlimit(2) only writes.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+    }
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+}
+
+/// The part of an address that identifies a host. With IPv6, a host can use all addresses of its /64.
+pub fn host(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
 }
 
 /// Administrators and the cluster's own components, whose load grows with the cluster.
@@ -94,7 +105,7 @@ impl Clients {
         }
         let key = match user.extra.iter().find(|(key, _)| key == POD_UID) {
             Some((_, pod)) => self.hasher.hash_one((&user.name, pod)),
-            None => self.hasher.hash_one((&user.name, connections::host(address))),
+            None => self.hasher.hash_one((&user.name, host(address))),
         };
         let mut known = self.known.lock();
         if let Some(client) = known.clients.get(&key) {
@@ -134,7 +145,7 @@ impl Clients {
         let open = (add(&client.connections, connections), add(&client.streams, streams));
         let usage = Usage { client: client.clone(), connections, streams };
         if connections > 0 {
-            let max = self.limits.connections.min(connections::files_max() / 8);
+            let max = self.limits.connections.min(files_max() / 8);
             if open.0 > max {
                 self.exceeded(user, format_args!("{max} connections"))?;
             }

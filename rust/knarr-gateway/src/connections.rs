@@ -5,7 +5,7 @@
 //! one is left.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::clients::Usage;
+use crate::clients::{Usage, files_max, host};
 
 /// A cluster of 130,000 nodes with three masters, twice over.
 const CONNECTIONS_MAX: usize = 100_000;
@@ -30,29 +30,17 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Connections of users that are checked for an idle one, for each new connection.
 const IDLE_SEARCH_MAX: usize = 256;
 
-/// The number of files that this process may open now.
-pub fn files_max() -> usize {
-    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
-    // SAFETY: the pointer is to a live rlimit, which getrlimit(2) only writes.
-    #[allow(unsafe_code)]
-    unsafe {
-        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
-    }
-    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
-}
-
 /// The number of connections to accept. The other files are for the store, webhooks and streams to nodes.
 pub fn capacity() -> usize {
     let files = files_max();
     (files - files / 6).saturating_sub(32).clamp(1, CONNECTIONS_MAX)
 }
 
-/// The part of an address that identifies a host. With IPv6, a host can use all addresses of its /64.
-pub fn host(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        address => address,
-    }
+/// What a stream holds until it ends.
+#[derive(Default)]
+pub struct StreamGuard {
+    pub usage: Option<Usage>,
+    pub busy: Option<Busy>,
 }
 
 /// The order in which connections are closed.

@@ -17,8 +17,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 use crate::authn::x509;
-use crate::clients::StreamGuard;
-use crate::connections::{self, Connection, Connections, Open};
+use crate::connections::{self, Connection, Connections, Open, StreamGuard};
 use crate::gathering::{Company, Gathering};
 use crate::log;
 use crate::reply::Reply;

@@ -167,8 +167,8 @@ impl Custom {
         let mut value = Value::Map(map);
         let mut pruned = Vec::new();
         fit(&mut value, &self.own.root, &mut pruned);
-        if prune::growth(&value, &self.own.root) > prune::DEFAULT_BYTES_MAX {
-            let max = prune::DEFAULT_BYTES_MAX;
+        if node::growth(&value, &self.own.root) > node::DEFAULT_BYTES_MAX {
+            let max = node::DEFAULT_BYTES_MAX;
             return Err(DecodeError::plain(format!("the schema's defaults would add more than {max} bytes")));
         }
         pruned.sort();

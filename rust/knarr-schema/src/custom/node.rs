@@ -155,6 +155,36 @@ impl Node {
     }
 }
 
+/// The most that defaults may add to an object. Each item of a long list can get a large one.
+pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
+
+pub(super) fn unset(value: Option<&Value>, node: &Node) -> bool {
+    value.is_none_or(|value| value.is_null() && !node.nullable)
+}
+
+/// The bytes that setting the defaults would add. It stops counting just above [`DEFAULT_BYTES_MAX`].
+pub fn growth(value: &Value, node: &Node) -> usize {
+    fn sum(mut parts: impl Iterator<Item = usize>) -> usize {
+        let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);
+        parts.try_fold(0, add).unwrap_or(DEFAULT_BYTES_MAX + 1)
+    }
+    let of = |inner: &Value, below| if unset(Some(inner), below) { below.default_bytes } else { growth(inner, below) };
+    match (value, &node.items) {
+        _ if !node.fills => 0,
+        (Value::Map(map), _) => {
+            let missing =
+                node.properties.iter().filter(|(name, below)| below.default.is_some() && !map.contains_key(name));
+            let present = map.iter().map(|(name, inner)| match node.child(name) {
+                Child::Known(below) => of(inner, below),
+                _ => 0,
+            });
+            sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
+        }
+        (Value::List(items), Some(below)) => sum(items.iter().map(|item| of(item, below))),
+        _ => 0,
+    }
+}
+
 /// Patterns are shared: large schemas repeat the same few thousands of times.
 #[derive(Default)]
 struct Builder {
@@ -216,7 +246,7 @@ impl Builder {
         let embeds = node.parts().any(|part| part.embedded || part.embeds);
         (node.fills, node.embeds) = (fills, embeds);
         if let Some(default) = &node.default {
-            node.default_bytes = knarr_value::json::to_vec(default).len() + super::prune::growth(default, &node);
+            node.default_bytes = knarr_value::json::to_vec(default).len() + growth(default, &node);
         }
         node
     }

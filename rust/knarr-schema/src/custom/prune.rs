@@ -5,7 +5,7 @@
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Value};
 
-use super::node::{Additional, Child, Node};
+use super::node::{Additional, Child, DEFAULT_BYTES_MAX, Node, growth, unset};
 use crate::decode::{DecodeError, decode};
 use crate::error::{FieldError, quote};
 use crate::path::Path;
@@ -83,36 +83,6 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
             }
         }
         _ => {}
-    }
-}
-
-/// The most that defaults may add to an object. Each item of a long list can get a large one.
-pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
-
-fn unset(value: Option<&Value>, node: &Node) -> bool {
-    value.is_none_or(|value| value.is_null() && !node.nullable)
-}
-
-/// The bytes that [`fill`] would add. It stops counting just above [`DEFAULT_BYTES_MAX`].
-pub fn growth(value: &Value, node: &Node) -> usize {
-    fn sum(mut parts: impl Iterator<Item = usize>) -> usize {
-        let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);
-        parts.try_fold(0, add).unwrap_or(DEFAULT_BYTES_MAX + 1)
-    }
-    let of = |inner: &Value, below| if unset(Some(inner), below) { below.default_bytes } else { growth(inner, below) };
-    match (value, &node.items) {
-        _ if !node.fills => 0,
-        (Value::Map(map), _) => {
-            let missing =
-                node.properties.iter().filter(|(name, below)| below.default.is_some() && !map.contains_key(name));
-            let present = map.iter().map(|(name, inner)| match node.child(name) {
-                Child::Known(below) => of(inner, below),
-                _ => 0,
-            });
-            sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
-        }
-        (Value::List(items), Some(below)) => sum(items.iter().map(|item| of(item, below))),
-        _ => 0,
     }
 }
 
