@@ -182,7 +182,8 @@ async def test_orphans_stay_and_are_adopted(server: str, tmp_path: Path) -> None
 
         async def orphaned() -> bool:
             sets = (await client.list(REPLICA_SETS, namespace))["items"]
-            return len(sets) == 1 and not sets[0]["metadata"].get("ownerReferences")
+            deleted = not (await client.list(DEPLOYMENTS, namespace))["items"]
+            return deleted and len(sets) == 1 and not sets[0]["metadata"].get("ownerReferences")
 
         await until(orphaned)
         before = {pod["metadata"]["uid"] for pod in (await client.list(PODS, namespace))["items"]}
