@@ -10,7 +10,7 @@ from typing import Protocol, TypeVar
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Resource
-from knarr.controllers.runtime.declare import Question, Views
+from knarr.controllers.runtime.declare import Outdated, Question, Views
 
 
 class Row(Protocol):
@@ -32,13 +32,16 @@ def beside(owner: Row, rows: Iterable[R]) -> list[R]:
 
 def adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
     """The orphans, if the server confirms that the owner exists and is not being deleted. The view may be behind, and
-    the garbage collector would delete what a deleted owner adopts. Raises ApiError if the server cannot tell."""
+    the garbage collector would delete what a deleted owner adopts. Raises Outdated otherwise, because the owner must
+    not replace them either, and ApiError if the server cannot tell."""
     rows = list(orphans)
     if not rows:
         return rows
     (found,) = views.ask(Question(resource.path(owner.namespace, owner.name)))
     if isinstance(found, NotFound):
-        return []
+        raise Outdated
     if isinstance(found, ApiError):
         raise found
-    return rows if found["metadata"]["uid"] == owner.uid and not found["metadata"].get("deletionTimestamp") else []
+    if found["metadata"]["uid"] != owner.uid or found["metadata"].get("deletionTimestamp"):
+        raise Outdated
+    return rows

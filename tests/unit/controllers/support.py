@@ -17,7 +17,7 @@ from typing import Any
 from knarr._core import View
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Controller, Question, Unanswered, bind, subscribe, union
+from knarr.controllers.runtime.declare import Controller, Outdated, Question, Unanswered, bind, subscribe, union
 from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
@@ -78,6 +78,8 @@ class World:
                 return self.controllers[controller].reconcile(self.views[controller].answered(responses), key, self.now)
             except Unanswered as more:
                 responses |= {question: self.respond(question) for question in more.questions}
+            except Outdated:
+                return Plan()
 
     def respond(self, question: Question) -> Object | ApiError:
         """The server's response to a get of an object, or a list of pods."""

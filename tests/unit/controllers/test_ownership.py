@@ -56,10 +56,11 @@ def test_only_an_owner_that_the_server_confirms_adopts(
         change = {"uid": "new"} if fate == "replaced" else {"deletionTimestamp": "2026-01-01T00:00:00Z"}
         w.put(resource, owner | {"metadata": owner["metadata"] | change})
     w.put(dependents, dependent(dependents, "a"))
-    patched = [
-        write.name for write in w.plan(name, "a/web").writes if (write.verb, write.resource) == ("patch", dependents)
-    ]
-    assert ("web-0" in patched) is (fate == "lives")
+    writes = [(write.verb, write.resource, write.name) for write in w.plan(name, "a/web").writes]
+    if fate == "lives":
+        assert ("patch", dependents, "web-0") in writes
+    else:  # nor does it replace what a deletion with the policy Orphan has just released
+        assert writes == []
 
 
 @each_workload

@@ -14,7 +14,7 @@ from knarr.client.errors import Conflict, Forbidden, NotFound
 from knarr.client.events import Recorder
 from knarr.client.http import PATCH_TYPES, HttpClient, Step, Written
 from knarr.client.protocol import Resource
-from knarr.controllers.runtime.declare import Controller, Views
+from knarr.controllers.runtime.declare import Controller, Outdated, Views
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.queue import WorkQueue
@@ -54,6 +54,16 @@ def test_a_timer_that_is_due_at_once_can_be_set_again() -> None:
         return await queue.take()
 
     assert uvloop.run(added()) == "a"
+
+
+async def test_a_reconcile_of_an_outdated_object_ends_without_an_error() -> None:
+    def reconcile(_views: Views, _key: str, _now: datetime) -> Plan:
+        raise Outdated
+
+    client = Client()
+    runner = runner_of(client, reconcile)
+    await runner._handle("n/o")
+    assert client.sent.empty() and runner._metrics.errors == 0
 
 
 async def test_a_plan_is_one_call_and_its_first_failure_is_answered() -> None:

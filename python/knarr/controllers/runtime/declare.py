@@ -151,6 +151,10 @@ class Unanswered(Exception):
         self.questions = questions
 
 
+class Outdated(Exception):
+    """The server has a newer state of the reconciled object. Nothing is done until its watch wakes the key."""
+
+
 class Views:
     """What one controller reads: `views[Pod]` is the lens of its row class, and `views.counts(Alike)` what the view
     counts for it. `catalog`: the metadata of every resource, if declared. `settings`: values from the start of the

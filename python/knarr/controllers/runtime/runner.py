@@ -18,7 +18,7 @@ from knarr.client.errors import ApiError, Conflict
 from knarr.client.events import Recorder
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Catalog, Controller, Question, Unanswered, Views
+from knarr.controllers.runtime.declare import Catalog, Controller, Outdated, Question, Unanswered, Views
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
@@ -234,6 +234,8 @@ class Runner:
             return self.controller.reconcile(views, key, clock.now())
         except Unanswered as question:
             return question.questions
+        except Outdated:
+            return Plan()
         finally:
             for view in self._read:
                 view.release()
