@@ -170,6 +170,9 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
             f"{where}: user {chosen['user']!r} needs 'auth-provider', which is not supported: "
             "get a kubeconfig with an exec plugin, as kubectl wants it since 1.26"
         )
+    insecure = cluster.get("insecure-skip-tls-verify")
+    if not isinstance(insecure, bool | None):
+        raise ConfigError(f"{where}: insecure-skip-tls-verify must be true or false without quotes, not {insecure!r}")
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
     return Connection(
@@ -180,7 +183,7 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
         token=user.get("token") or "",
         token_file=str(user[""] / user["tokenFile"]) if user.get("tokenFile") else "",
         server_name=cluster.get("tls-server-name") or "",
-        insecure=bool(cluster.get("insecure-skip-tls-verify")),
+        insecure=bool(insecure),
         namespace=chosen.get("namespace") or "default",
         basic=basic,
         exec=_plugin(user, cluster, server) if user.get("exec") else None,

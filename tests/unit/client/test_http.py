@@ -258,6 +258,18 @@ def test_a_kubeconfig_is_read_with_its_files(tmp_path: Path) -> None:
         load_kubeconfig(file)
 
 
+@pytest.mark.parametrize("value", ["false", "true", 1])
+def test_only_a_boolean_turns_verification_off(tmp_path: Path, value: object) -> None:
+    config = {
+        "current-context": "c",
+        "contexts": [{"name": "c", "context": {"cluster": "k"}}],
+        "clusters": [{"name": "k", "cluster": {"server": "https://x", "insecure-skip-tls-verify": value}}],
+    }
+    (tmp_path / "config").write_text(json.dumps(config))
+    with pytest.raises(ConfigError, match="insecure-skip-tls-verify must be true or false"):
+        load_kubeconfig(tmp_path / "config")
+
+
 def test_kubeconfigs_are_merged_and_the_first_counts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def write(name: str, server: str, current: str) -> Path:
         named = {"name": current, "context": {"cluster": "k"}}
