@@ -1,7 +1,7 @@
 """Sends generated requests with unusual paths, methods and parameters to kube-apiserver and knarr, and prints those
 for which knarr allows more, or has a route that Kubernetes lacks.
 
-usage: PYTHONPATH=tests .venv/bin/python tests/api/authorization.py [COUNT] [--record]
+usage: PYTHONPATH=.:tests .venv/bin/python tests/api/authorization.py [COUNT] [--record]
 
 It starts both servers on loopback, or uses the throwaway kube-apiserver of TARGET_KUBECONFIG. --record saves
 kube-apiserver's first responses in authorization.txt, which test_access.py replays. A line there is
@@ -21,9 +21,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from knarr.testing.cluster import Cluster
-from kube_apiserver import kube_apiserver
 from targets import Target, given
 from teams import ANONYMOUS, NODE, headers_of, populate
+
+from bench.peer import Peer
 
 RECORDING = Path(__file__).with_suffix(".txt")
 RECORDED_COUNT = 1000
@@ -165,7 +166,10 @@ def main() -> None:
     arguments = parser.parse_args()
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        peer = given(directory) or stack.enter_context(kube_apiserver(directory / "kubernetes"))
+        peer = given(directory)
+        if peer is None:
+            kubernetes = stack.enter_context(Peer(directory / "kubernetes", controllers=False).running())
+            peer = stack.enter_context(closing(Target(kubernetes.kubeconfig, directory, foreign=True)))
         populate(peer)
         recording = list(record(peer, arguments.count))
         if arguments.record:
