@@ -1,6 +1,6 @@
-"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kubectl and kube-apiserver
-1.34. Method: a cluster with one hollow node. The recording used one too, a hollow knarr agent in the Kubernetes
-cluster. Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
+"""Goal: the output of every kubectl transcript in transcripts/ is the same as with kube-apiserver 1.34.
+Method: a cluster with one hollow node, as in the recording; what kubectl itself words follows kubectl 1.34.
+Those in transcripts/commands/ are about kubectl rather than the server. They are only recorded here;
 test_own_kubectl.py plays them."""
 
 from __future__ import annotations
