@@ -1,6 +1,6 @@
 """Compares the server's CPU time for each operation with that of another checkout, for example of a release.
 
-usage: python -m bench.against CHECKOUT [ROUNDS]
+usage: python -m bench.against CHECKOUT [ROUNDS [OPERATION ...]]      operations: create get list patch lease watch
 
 Both checkouts must be built. Their servers run at the same time and are measured in turn, so that other load on the
 machine affects both. Prints the medians, and exits with 1 if an operation needs over 5 % more here.
@@ -11,10 +11,12 @@ from __future__ import annotations
 import dataclasses
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 
 from bench import objects, report
+from bench.processes import exit_on_sigterm
 from bench.rates import WORKLOADS, Workload, run
 from bench.results import Figure
 from bench.sides import Knarr, Side
@@ -35,11 +37,11 @@ def delete_objects(side: Side) -> None:
             assert code == 200, body
 
 
-def compare(other: Path, rounds: int, directory: Path) -> list[Figure]:
+def compare(other: Path, rounds: int, workloads: Sequence[Workload], directory: Path) -> list[Figure]:
     here, there = Knarr(directory / "here"), Knarr(directory / "there")
     there.command = other / ".venv" / "bin" / "knarr"
     here.address, there.address = "127.0.0.31", "127.0.0.32"
-    costs: dict[Workload, dict[Side, list[float]]] = {each: {here: [], there: []} for each in WORKLOADS}
+    costs: dict[Workload, dict[Side, list[float]]] = {each: {here: [], there: []} for each in workloads}
     with here.running(), there.running():
         for turn in range(rounds + 1):
             for workload, by_side in costs.items():
@@ -55,14 +57,16 @@ def compare(other: Path, rounds: int, directory: Path) -> list[Figure]:
     return figures
 
 
-def main(other: Path, rounds: int) -> int:
+def main(other: Path, rounds: int, operations: Sequence[str]) -> int:
+    exit_on_sigterm()
+    workloads = [each for each in WORKLOADS if each.mode in operations or not operations]
     with tempfile.TemporaryDirectory(prefix="knarr-against-") as directory:
-        figures = compare(other, rounds, Path(directory))
+        figures = compare(other, rounds, workloads, Path(directory))
     print(report.table(figures))
     return 1 if any(figure.values["ratio"] > RATIO_MAX for figure in figures) else 0
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2:
+    if len(sys.argv) < 2 or not set(sys.argv[3:]) <= {each.mode for each in WORKLOADS}:
         sys.exit(__doc__)
-    sys.exit(main(Path(sys.argv[1]).absolute(), int((sys.argv[2:] or ["5"])[0])))
+    sys.exit(main(Path(sys.argv[1]).absolute(), int((sys.argv[2:] or ["5"])[0]), sys.argv[3:]))
