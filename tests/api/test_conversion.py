@@ -123,12 +123,13 @@ class Boats:
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Target]:
-    """Without the garbage collector. It watches every kind, and its conversions would be remembered and counted."""
+    """Without the garbage collector and the namespace controller. They read every kind, and their conversions would be
+    remembered and counted."""
     directory = tmp_path_factory.mktemp("target")
     if other := targets.given(directory):
         yield other
     else:
-        with Cluster(controllers=("namespace", "root_ca", "serviceaccount")) as made:
+        with Cluster(controllers=("root_ca", "serviceaccount")) as made:
             yield Target(made.kubeconfig, directory)
 
 
@@ -138,9 +139,15 @@ def webhook(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Webhook]:
         yield made
 
 
+@pytest.fixture(scope="module", autouse=True)
+def namespace(target: Target) -> Iterator[None]:
+    target.namespace(NAMESPACE)
+    yield
+    target.drop(NAMESPACE)
+
+
 @pytest.fixture
 def boats(target: Target, webhook: Webhook, request: pytest.FixtureRequest) -> Iterator[Boats]:
-    target.namespace(NAMESPACE)
     group = re.sub(r"[^a-z]+", "-", request.node.name.removeprefix("test_"))
     made = Boats(target, webhook, f"{group[:40].strip('-')}.example")
     made.define()
@@ -148,7 +155,6 @@ def boats(target: Target, webhook: Webhook, request: pytest.FixtureRequest) -> I
     yield made
     made.answer(converting(convert))
     target.http("DELETE", made.definition)
-    target.drop(NAMESPACE)
 
 
 def shown(given: Object) -> Object:
