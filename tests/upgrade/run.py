@@ -156,7 +156,7 @@ def check_identities(masters: list[Machine], stale: list[Path], kubelet_client: 
         assert not [each for each in stale if raft_port.accepts(master.raft_address, each)]
         for certificate in (member, kubelet_client, master.pki / "kubelet-client.crt"):
             assert master.request("GET", "/api", certificate=certificate)[0] == 401, certificate
-        assert master.request("POST", CSRS, signing_request("late", make_key()))[0] == 422
+        assert master.request("POST", CSRS, signing_request("late", make_key()))[0] == 403
     approve(masters[0], "pending")
 
     def outcome() -> dict | None:
