@@ -34,6 +34,7 @@ from knarr.controllers.runtime.wakes import Itself, SelectedBy
 
 _ALLOWED: Final = "DisruptionAllowed"
 _DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
+_AMBIGUOUS_SECONDS = 10.0
 
 
 class Budget(NamedTuple):
@@ -166,9 +167,13 @@ def _promised(plan: Plan, found: Budget, pods: list[Pod], now: datetime) -> dict
         since, created = parse_time(given.get(pod.name)), parse_time(pod.created)
         if since is None or pod.deleted is not None:
             continue
-        if created is not None and created >= since:
+        if created is not None and created > since:
             continue  # a StatefulSet's next pod of the same name
-        left = _DELETION_MAX - (now - since).total_seconds()
+        # Times have whole seconds, so a pod of the same second may be either. If it stays, it is the next one.
+        ambiguous = created == since
+        left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_MAX) - (now - since).total_seconds()
+        if left < 0 and ambiguous:
+            continue
         if left < 0:
             message = f"Pod was expected by PDB {found.namespace}/{found.name} to be deleted but it wasn't"
             plan.events.append(

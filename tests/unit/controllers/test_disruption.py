@@ -138,9 +138,23 @@ def test_the_next_pod_of_a_name_is_not_the_one_that_was_evicted() -> None:
     w.settle()
     w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}})
     w.remove(PODS, "n", "db-0")
+    w.now += timedelta(seconds=1)
     put_pod(w, "db-0")
     w.settle()
     assert counts(w) == (1, 0, 1, 1) and status(w)["disruptedPods"] == {}
+
+
+def test_a_pod_of_the_second_of_its_eviction_is_not_healthy_until_it_has_stayed() -> None:
+    w = World(disruption.CONTROLLER)
+    put_pod(w, "db-0")
+    put_budget(w, minAvailable=0)
+    w.settle()
+    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}})
+    w.settle()
+    assert counts(w) == (1, 0, 0, 0) and w.plan("disruption", "n/b").requeue_after < 11
+    w.now += timedelta(seconds=11)
+    w.step("disruption", "n/b")
+    assert counts(w) == (1, 0, 1, 1) and "NotDeleted" not in [event[0] for event in w.events]
 
 
 def test_an_eviction_at_the_same_time_is_not_forgotten() -> None:
