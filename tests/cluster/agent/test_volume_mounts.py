@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from knarr.agent import mounts
+from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.volumes import subpath, teardown
 from knarr.kits import tree
+from polling import until
 
 from .node import TestNode
 
@@ -60,8 +63,15 @@ async def test_nested_read_only_volumes_survive_an_update_and_a_power_cut(tmp_pa
         assert node.agent is not None
         for worker in node.agent.workers.values():
             await node.agent.runtime.stop_sandbox(next(iter(worker.sandboxes)))
-        await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"))
-        assert await show(node) == "3000 two word word tmpfs"
+        await node.api.until(lambda: node.container("p")["restartCount"] >= 1 and node.ready("p"))
+
+        async def shown() -> str:
+            # Docker stops the container before its sandbox, so the agent may restart it there once in between.
+            with suppress(RuntimeCallError):
+                return await show(node)
+            return ""
+
+        assert await until(shown) == "3000 two word word tmpfs"
 
 
 def test_removing_a_pod_never_deletes_data_through_a_subpath_mount(tmp_path: Path) -> None:
