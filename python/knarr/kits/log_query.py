@@ -1,0 +1,76 @@
+"""A search in stored logs, as clients, masters and nodes pass it on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any
+
+_TEXTS = {
+    "namespace": "namespace",
+    "pod": "pod",
+    "container": "container",
+    "labelSelector": "label_selector",
+    "workload": "workload",
+    "component": "component",
+    "grep": "grep",
+}
+_NUMBERS = ("since", "until", "tail", "limit")
+_FLAGS = ("system", "follow")
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogQuery:
+    """An empty field selects everything.
+
+    workload: Kind/name of an owner of the pod. system: knarr's own logs instead of containers'; component: one of them.
+    since (inclusive), until (exclusive): nanoseconds since 1970. tail: only the last lines. limit: at most these many.
+    """
+
+    namespace: str = ""
+    pod: str = ""
+    container: str = ""
+    label_selector: str = ""
+    workload: str = ""
+    system: bool = False
+    component: str = ""
+    grep: str = ""
+    where: tuple[str, ...] = ()
+    since: int | None = None
+    until: int | None = None
+    tail: int | None = None
+    limit: int | None = None
+    follow: bool = False
+
+    @staticmethod
+    def parse(params: Iterable[tuple[str, str]]) -> LogQuery:
+        """The reverse of `params`. Raises ValueError with one line for the user."""
+        found: dict[str, Any] = {}
+        where = []
+        for name, value in params:
+            if name == "where":
+                where.append(value)
+            elif _TEXTS.get(name, name) in found:
+                raise ValueError(f"{name} is given twice")
+            elif name in _TEXTS:
+                found[_TEXTS[name]] = value
+            elif name in _NUMBERS:
+                if not (value.isascii() and value.isdecimal() and len(value) < 20 and int(value) < 1 << 63):
+                    raise ValueError(f"{name} must be a number that is not negative, not {value!r}")
+                found[name] = int(value)
+            elif name in _FLAGS:
+                if value not in ("true", "false"):
+                    raise ValueError(f"{name} must be true or false, not {value!r}")
+                found[name] = value == "true"
+            else:
+                raise ValueError(f"unknown parameter {name!r}")
+        return LogQuery(**found, where=tuple(where))
+
+    def params(self) -> list[tuple[str, str]]:
+        """The query of a URL."""
+        return [
+            *((name, text) for name, field in _TEXTS.items() if (text := getattr(self, field))),
+            *(("where", each) for each in self.where),
+            *((name, str(number)) for name in _NUMBERS if (number := getattr(self, name)) is not None),
+            *((name, "true") for name in _FLAGS if getattr(self, name)),
+        ]
