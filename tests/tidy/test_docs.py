@@ -78,7 +78,7 @@ def test_pages_that_the_code_names_exist() -> None:
 
 
 def test_the_reference_names_every_command_and_flag() -> None:
-    from knarr.cli.main import verb_names
+    from knarr.cli.verbs import verb_names
     from knarr.kubectl.main import names
 
     own, kubectl = (REFERENCE / "commands.md").read_text(), (REFERENCE / "kubectl.md").read_text()

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 
 ROOT = Path(__file__).parents[2]
@@ -147,3 +148,11 @@ def test_modules_do_not_import_each_other_in_a_circle(crate: str) -> None:
             if path and module and path != module and path != module[:-1]:
                 graph.setdefault(module, set()).add(path)
     TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
+
+
+@pytest.mark.parametrize("package", ["apiserver", "cli", "client", "cluster", "kubectl", "load"])
+def test_python_modules_do_not_import_each_other_in_a_circle(package: str) -> None:
+    """Imports inside functions count, those for the type checker do not."""
+    graph = grimp.build_graph("knarr", exclude_type_checking_imports=True, cache_dir=None)
+    inside = graph.find_descendants(f"knarr.{package}")
+    TopologicalSorter({name: graph.find_modules_directly_imported_by(name) & inside for name in inside}).prepare()

@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import hashlib
 import json
-import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from importlib import resources
 from typing import Any
 
 from knarr.apiserver import openapi_custom, openapi_paths
 from knarr.apiserver.discovery import group_version
+from knarr.apiserver.type_tables import table
 
 Json = dict[str, Any]
 Kind = Mapping[str, Any]
@@ -101,12 +100,6 @@ PLAIN: dict[str, Json] = {
     "bytes": {"type": "string", "format": "byte"},
 }
 ZERO: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "double": 0.0}
-
-
-def table(name: str) -> Any:
-    """A committed table: `types` or `descriptions`."""
-    packed = resources.files("knarr.api").joinpath("_tables", f"{name}.json.zz").read_bytes()
-    return json.loads(zlib.decompress(packed))
 
 
 class Schemas:

@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any, Final
 
+from knarr.apiserver.type_tables import table
+
 Json = dict[str, Any]
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -37,8 +39,6 @@ def list_name(kind: Mapping[str, Any]) -> str:
 @cache
 def _descriptions() -> Json:
     """Of the fields that every object has."""
-    from knarr.apiserver.openapi import table
-
     docs = table("descriptions")
     fields = {
         field: docs[f"{META}PartialObjectMetadata"]["f"][field]["d"] for field in ("apiVersion", "kind", "metadata")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from knarr.apiserver import openapi, openapi_custom
 from knarr.apiserver.definitions import schema_of
+from knarr.apiserver.type_tables import table
 from knarr.errors import StatusError
 
 if TYPE_CHECKING:
@@ -116,7 +117,7 @@ class Schemas:
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Json]) -> None:
         self._schema_of = schema_of
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
-        self._types = openapi.Schemas(2, own, openapi.table("types")["types"], {})
+        self._types = openapi.Schemas(2, own, table("types")["types"], {})
 
     def of(self, kind: Kind) -> Json:
         if "custom" not in kind:

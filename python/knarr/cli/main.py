@@ -8,16 +8,11 @@ Imports only what every command needs: `knarr get pods` should take no longer th
 from __future__ import annotations
 
 import os
-import pkgutil
 import sys
 from pathlib import Path
 
 from knarr import kubectl
-from knarr.cli import verbs
-
-
-def verb_names() -> list[str]:
-    return sorted(module.name for module in pkgutil.iter_modules(verbs.__path__))
+from knarr.cli.verbs import verb_names
 
 
 def main() -> None:

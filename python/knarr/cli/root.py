@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from knarr.cli.main import verb_names
+from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.cluster import notify, stores, systemd
+from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, Paths, load, remembered, write_private
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.supervisor import (
@@ -123,7 +124,6 @@ def begin(config: Config) -> None:
 
 def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
     """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
-    from knarr.cluster.prepare import in_child
 
     def check_host() -> None:
         from knarr.cluster import checks

@@ -7,18 +7,18 @@ libraries for that.
 from __future__ import annotations
 
 import fcntl
-import gc
 import json
 import os
 import pwd
 import re
 import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from knarr.cluster import masters
+from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, Paths, bracketed, remembered, write_private
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.waiting import wait_until
@@ -158,36 +158,6 @@ def kubeconfigs(config: Config) -> list[Path]:
     roles = ("controllers", "agent", "proxy")
     paths = [config.paths.admin_kubeconfig, *(config.paths.kubeconfig(role) for role in roles)]
     return [*paths, *([Path(config.kubeconfig)] if config.kubeconfig else [])]
-
-
-def in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
-    """Run `work` in a child process, so that this one does not load what it needs. Refusals of the child are raised
-    here; `failed` describes other errors. about: what a system error concerns if it names no file."""
-    reader, writer = os.pipe2(os.O_CLOEXEC)
-    child = os.fork()
-    if child == 0:
-        # Disable GC in the child: collecting the parent's objects could wait for threads that do not exist here.
-        gc.disable()
-        said = {"message": failed}
-        try:
-            work()
-            said = {}
-        except Refusal as refusal:
-            said = {"message": refusal.message, "hint": refusal.hint}
-        except OSError as cause:
-            told = refused_by_machine(cause, about)
-            said = {"message": told.message, "hint": told.hint}
-        except (ArithmeticError, ImportError, ValueError) as cause:
-            said["message"] += f": {cause}"
-        finally:
-            os.write(writer, json.dumps(said).encode())
-            os._exit(1 if said else 0)
-    os.close(writer)
-    with os.fdopen(reader, "rb") as pipe:
-        said = json.loads(pipe.read() or json.dumps({"message": failed}))
-    os.waitpid(child, 0)
-    if said:
-        raise Refusal(said["message"], said.get("hint", ""))
 
 
 def ensure_certificates(config: Config) -> None:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from knarr.cluster.child import in_child
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -87,7 +88,6 @@ def refuse(config: Config) -> None:
     """Report an etcd that cannot be used before anything is written. Raises Refusal."""
     if not config.store or not config.master:
         return
-    from knarr.cluster.prepare import in_child
 
     # a cluster without certificates is new, so nothing can be its data
     asked = connection(config) | ({} if config.paths.pki.exists() else {"cluster": ""})

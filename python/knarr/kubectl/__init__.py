@@ -4,7 +4,7 @@ Knows: kubectl's flags, outputs and messages. Does not know: any particular clus
 Whoever calls `knarr` by the name `kubectl` (a link is enough) gets only these commands.
 
 Start reading at main.py. Each command is one file in commands/; get.py is an example. session.py talks to the server,
-targets.py finds out which objects the command line is about, and outputs.py prints them.
+resource/builder.py finds out which objects the command line is about, and printers/output.py prints them.
 """
 
 from knarr.kubectl.main import is_command, main

@@ -101,7 +101,7 @@ def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType 
 
 def _complete(arguments: list[str], program: str, fallback: Fallback, others: Mapping[str, str]) -> None:
     """Print what may follow. The last word is not complete yet."""
-    from knarr.kubectl.completing import answer, written
+    from knarr.kubectl.completion import answer, written
 
     *before, current = arguments or [""]
     path, command, package = _taken(before)

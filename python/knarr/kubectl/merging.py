@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.patch_schema import Rule, Schema
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.patches import same
-from knarr.kubectl.schemas import Rule, Schema
 
 Object = dict[str, Any]
 

@@ -2,5 +2,5 @@
 
 Knows: scenarios, the client's clock, hollow nodes. Does not know: how a cluster is started, what is behind the API.
 Start reading at run.py, which does one run. scenario.py defines the format of scenarios, steps.py runs them,
-levels.py judges the result, page.py and report.py show it.
+slo.py judges the result, html_report.py and report.py show it.
 """

@@ -12,8 +12,8 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
 from knarr.cluster.refusal import Refusal
-from knarr.load.follow import PODS
 from knarr.load.nodes import HollowNodes
+from knarr.load.pod_startup import PODS
 from knarr.load.steps import Say, Steps
 
 _NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)

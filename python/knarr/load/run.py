@@ -21,8 +21,8 @@ from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Object, Resource
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
+from knarr.load.host import Usage, connections
 from knarr.load.nodes import HollowNodes, merged
-from knarr.load.place import Usage, connections
 from knarr.load.remove import remove
 from knarr.load.report import Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch

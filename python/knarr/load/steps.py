@@ -27,10 +27,10 @@ from knarr.client.protocol import Object, Resource
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.load import scenario as words
-from knarr.load.follow import PODS, Starts
 from knarr.load.leader import find as find_process
-from knarr.load.levels import FAILED, Call, Recorder
 from knarr.load.nodes import HollowNodes
+from knarr.load.pod_startup import PODS, Starts
+from knarr.load.slo import FAILED, Call, Recorder
 from knarr.sdk.kinds import Kinds
 
 LABEL: Final = "knarr.dev/load"

@@ -8,10 +8,10 @@ import time
 from typing import Any, Final
 
 from knarr.client.http import HttpClient
-from knarr.load import served
+from knarr.load import server_metrics
 from knarr.load.leader import addresses
-from knarr.load.levels import Recorder
 from knarr.load.processes import Found, Meter, control_plane
+from knarr.load.slo import Recorder
 
 _LOOK: Final = 1.0  # seconds
 _ASK: Final = 5.0  # seconds between two reads of /metrics, if the processes are not on this machine
@@ -24,12 +24,12 @@ class Watcher:
         self._client = client
         self._recorder = recorder
         self._meter: Meter | None = None
-        self._before: served.Metrics | None = None
-        self._after: served.Metrics | None = None
+        self._before: server_metrics.Metrics | None = None
+        self._after: server_metrics.Metrics | None = None
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        self._before = await served.look(self._client)
+        self._before = await server_metrics.look(self._client)
         self._meter = Meter(self._recorder.began)
         self._task = asyncio.create_task(self._watch(self._meter))
 
@@ -37,11 +37,11 @@ class Watcher:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-            self._after = await served.look(self._client)
+            self._after = await server_metrics.look(self._client)
 
     def served(self) -> list[dict[str, Any]]:
         """Latencies as counted by the server."""
-        return served.rows(self._before, self._after) if self._before and self._after else []
+        return server_metrics.rows(self._before, self._after) if self._before and self._after else []
 
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []
@@ -51,7 +51,7 @@ class Watcher:
         while True:
             whole = meter.look([*found, _HARNESS])
             if not found:
-                metrics = await served.look(self._client)
+                metrics = await server_metrics.look(self._client)
                 if metrics is not None:
                     meter.add(_REMOTE, time.monotonic(), metrics.cpu, metrics.memory)
             await asyncio.sleep(_LOOK if found else _ASK)

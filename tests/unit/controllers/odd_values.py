@@ -14,7 +14,7 @@ from knarr.apiserver.local import Local
 from knarr.client.protocol import Object
 from knarr.controllers import load
 from knarr.errors import StatusError
-from knarr.kubectl.schemas import Schema, schema
+from knarr.kubectl.apply.patch_schema import Schema, schema
 
 SEEDS = range(int(os.environ.get("ODD_SEEDS", "5")))
 RESOURCES = {watch.resource.kind: watch.resource for controller in load() for watch in controller.watches}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.kubectl.jsonpath import JsonPath, PathError, relaxed
+from knarr.client.jsonpath import JsonPath, PathError, relaxed
 
 TYPES: dict[str, Any] = {
     "bools": [True, False, True, False],

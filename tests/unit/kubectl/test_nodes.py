@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.commands.taint import changed, parse
+from knarr.kubectl.drain.evictions import Verdict, duration, verdict
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.evictions import Verdict, duration, verdict
 from knarr.kubectl.flags import Flag, Flags
 
 OLD = {"key": "a", "value": "1", "effect": "NoSchedule"}

@@ -17,10 +17,11 @@ from knarr.api._names import complete
 from knarr.api.apps.v1.deployment import KIND
 from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
-from knarr.kubectl import merging, patches
-from knarr.kubectl.applying import change, difference
+from knarr.kubectl import merging
+from knarr.kubectl.apply import create_patch as patches
+from knarr.kubectl.apply.patch_schema import Schema, schema
+from knarr.kubectl.apply.patcher import change, difference
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.schemas import Schema, schema
 from knarr.kubectl.session import Place
 
 Object = dict[str, Any]

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.pods import by_activity, by_logging, container_to_use, selector_of, written
+from knarr.kubectl.workloads.pods import by_activity, by_logging, container_to_use, selector_of, written
 
 
 def pod(name: str, *, phase: str = "Running", ready: str = "", restarts: int = 0, node: str = "n") -> dict[str, Any]:

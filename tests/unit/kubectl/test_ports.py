@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.ports import Port, addresses, forwarded
+from knarr.kubectl.remote.ports import Port, addresses, forwarded
 
 POD = {
     "kind": "Pod",

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from knarr.kubectl.commands.wait import condition
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.explaining import Explainer, wrapped
-from knarr.kubectl.sorting import sort_objects
+from knarr.kubectl.explain.openapi_v3 import Explainer, wrapped
+from knarr.kubectl.printers.sorter import sort_objects
 
 
 def names(items: list[dict[str, Any]]) -> str:

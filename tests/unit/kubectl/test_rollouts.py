@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.rollouts import same, status
+from knarr.kubectl.workloads.rollouts import same, status
 
 
 def workload(kind: str, spec: dict[str, Any] | None = None, **found: Any) -> dict[str, Any]:

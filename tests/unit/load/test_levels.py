@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
-from knarr.load.levels import FAILED, Call, Recorder, percentile
-from knarr.load.page import page
-from knarr.load.place import connections, is_here
+from knarr.load.host import connections, is_here
+from knarr.load.html_report import page
 from knarr.load.report import compare, text
-from knarr.load.served import Metrics
-from knarr.load.served import rows as served
+from knarr.load.server_metrics import Metrics
+from knarr.load.server_metrics import rows as served
+from knarr.load.slo import FAILED, Call, Recorder, percentile
 
 
 @pytest.mark.parametrize(

@@ -55,8 +55,8 @@ def command(
     import logging
 
     from knarr.client.kubeconfig import ConfigError, connect
-    from knarr.load.page import page
-    from knarr.load.place import is_here
+    from knarr.load.host import is_here
+    from knarr.load.html_report import page
     from knarr.load.run import run
     from knarr.load.scenario import find
 

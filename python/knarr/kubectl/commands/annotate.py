@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.kubectl.changing import field_manager, query
+from knarr.kubectl.apply.create_patch import merge
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.marking import MARK, Changes, check, is_single, show_list, split, unversioned
-from knarr.kubectl.outputs import dry_run, printer
-from knarr.kubectl.patches import merge
+from knarr.kubectl.printers.output import dry_run, printer
+from knarr.kubectl.resource.builder import Item, documents, for_each
+from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
+from knarr.kubectl.resource.mutation import field_manager, query
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import Item, documents, for_each
 
 #: Says why a Deployment has changed, so a new value is expected.
 _CAUSE: Final = "kubernetes.io/change-cause"

@@ -8,8 +8,8 @@ from knarr.client.discovery import Served
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
-from knarr.kubectl.tabs import Table
 
 _FORMATS: Final = ("", "name", "wide")
 _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]

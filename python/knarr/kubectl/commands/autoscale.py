@@ -7,14 +7,14 @@ from typing import Final
 
 from knarr.client.protocol import Resource
 from knarr.codec import Quantity, QuantityError
-from knarr.kubectl.changing import SAVE_CONFIG, field_manager
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.making import create, draft, metadata
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.generators.objects import create, draft, metadata
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import FILES, Item, for_each
 
 _SCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler")
 

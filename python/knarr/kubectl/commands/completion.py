@@ -1,4 +1,4 @@
-"""kubectl completion: scripts that let a shell complete command lines. completing.py answers their questions."""
+"""kubectl completion: scripts that let a shell complete command lines. knarr.kubectl.completion has the words."""
 
 from __future__ import annotations
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.drain.nodes import mark, nodes
 from knarr.kubectl.flags import Line
-from knarr.kubectl.nodes import mark, nodes
-from knarr.kubectl.outputs import DRY_RUN
+from knarr.kubectl.printers.output import DRY_RUN
+from knarr.kubectl.resource.builder import SELECTOR
 from knarr.kubectl.session import Session
-from knarr.kubectl.targets import SELECTOR
 
 
 def _cordon(session: Session, line: Line) -> None:

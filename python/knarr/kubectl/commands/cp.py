@@ -21,9 +21,9 @@ from knarr.client.wire import finish
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.pods import CONTAINER, container_to_use
+from knarr.kubectl.remote.streams import check, connect, put, read, show
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.streams import check, connect, put, read, show
+from knarr.kubectl.workloads.pods import CONTAINER, container_to_use
 from knarr.sdk.streams import STDOUT
 
 if TYPE_CHECKING:

@@ -9,14 +9,14 @@ from typing import Final
 from knarr.client.errors import NotFound
 from knarr.kits.references import is_reference
 from knarr.kubectl.command import Command
-from knarr.kubectl.debugging import PROFILES, Wanted, copied, ephemeral, may_lack_rights, node_pod
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.following import states
-from knarr.kubectl.pods import CONTAINER, container_named, lookup
+from knarr.kubectl.generators.debug import PROFILES, Wanted, copied, ephemeral, may_lack_rights, node_pod
+from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
+from knarr.kubectl.resource.builder import Item
+from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.streams import QUIET, STDIN, TTY, attach_or_log
-from knarr.kubectl.targets import Item
+from knarr.kubectl.workloads.pods import CONTAINER, container_named, lookup
 
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")

@@ -6,14 +6,14 @@ import sys
 from collections.abc import Iterator
 
 from knarr.client.errors import NotFound
-from knarr.kubectl import raw
 from knarr.kubectl.command import Command
-from knarr.kubectl.deleting import DELETE, How, delete, targets, wait
 from knarr.kubectl.errors import CommandError, Exit, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.outputs import DRY_RUN
+from knarr.kubectl.printers.output import DRY_RUN
+from knarr.kubectl.resource import raw
+from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
+from knarr.kubectl.resource.delete import DELETE, How, delete, targets, wait
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.targets import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
 
 
 def _delete(session: Session, line: Line) -> None:

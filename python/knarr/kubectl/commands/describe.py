@@ -13,8 +13,8 @@ from knarr.kubectl.describe.describing import describe, readable
 from knarr.kubectl.describe.pods import events_of_missing
 from knarr.kubectl.errors import CommandError, raise_all, text
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.targets import ALL_NAMESPACES, FILES, SELECTOR, Item, fetch, find
 
 _PAGE: Final = 500
 

@@ -19,16 +19,16 @@ from typing import Any, Final
 from knarr.client.errors import ApiError, Conflict, NotFound
 from knarr.client.kubeconfig import ConfigError
 from knarr.codec import yaml_dump
-from knarr.kubectl.applying import Update
-from knarr.kubectl.changing import field_manager, unannotated
+from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager
+from knarr.kubectl.apply.patcher import Update
+from knarr.kubectl.apply.prune import PRUNE, allowed, stale
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, text
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import shown
-from knarr.kubectl.ownership import CLIENT_SIDE, manager
-from knarr.kubectl.pruning import PRUNE, allowed, stale
+from knarr.kubectl.printers.output import shown
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
+from knarr.kubectl.resource.mutation import field_manager, unannotated
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import FILES, SELECTOR, Item, manifests
 
 _ATTEMPTS: Final = 4
 _ERROR: Final = 2  # 1 means that there are differences

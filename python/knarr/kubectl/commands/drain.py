@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
+from knarr.kubectl.drain.evictions import PODS, daemon_set_of, remove, verdict
+from knarr.kubectl.drain.nodes import mark, nodes, say
 from knarr.kubectl.errors import CommandError, Several
-from knarr.kubectl.evictions import PODS, daemon_set_of, remove, verdict
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.nodes import mark, nodes, say
-from knarr.kubectl.outputs import DRY_RUN, dry_run
+from knarr.kubectl.printers.output import DRY_RUN, dry_run
+from knarr.kubectl.resource.builder import SELECTOR
 from knarr.kubectl.selectors import label_selector
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import SELECTOR
 
 
 def _drain(session: Session, line: Line) -> None:

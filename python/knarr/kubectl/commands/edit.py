@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
-from knarr.kubectl.applying import change
-from knarr.kubectl.changing import SAVE_CONFIG, SUBRESOURCE, VALIDATE, compact, field_manager, query, with_configuration
+from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.patcher import change
 from knarr.kubectl.command import Command
-from knarr.kubectl.editing import CHANGED, edit, without_managed_fields
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import PRINT, printer
-from knarr.kubectl.patches import same
+from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.resource.editor import CHANGED, edit, without_managed_fields
+from knarr.kubectl.resource.mutation import (
+    SAVE_CONFIG,
+    SUBRESOURCE,
+    VALIDATE,
+    compact,
+    field_manager,
+    query,
+    with_configuration,
+)
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import FILES, Item, for_each
 
 
 def _edit(session: Session, line: Line) -> None:

@@ -9,10 +9,10 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import age
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import PRINT, Printer, formatted, items_of
+from knarr.kubectl.printers.output import PRINT, Printer, formatted, items_of
+from knarr.kubectl.printers.tabwriter import Table, visible
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, typed
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.tabs import Table, visible
-from knarr.kubectl.targets import ALL_NAMESPACES, pages, typed
 
 _PAGE = 500
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.pods import CONTAINER, container_to_use, lookup, pod_of, running_timeout
+from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, execute
 from knarr.kubectl.session import Session
-from knarr.kubectl.streams import QUIET, STDIN, TTY, execute
+from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, lookup, pod_of, running_timeout
 
 
 def _exec(session: Session, line: Line) -> None:

@@ -8,7 +8,7 @@ from knarr.client.discovery import Served
 from knarr.client.errors import NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
-from knarr.kubectl.explaining import Explainer, find
+from knarr.kubectl.explain.openapi_v3 import Explainer, find
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
 
@@ -29,7 +29,7 @@ def _explain(session: Session, line: Line) -> None:
     if flags.api_version:
         group, _, version = flags.api_version.rpartition("/")
     if flags.output == _OLD:
-        from knarr.kubectl.oldexplaining import OldExplainer
+        from knarr.kubectl.explain.openapi_v2 import OldExplainer
 
         old = OldExplainer(session.get("/openapi/v2"), recursive=flags.recursive)
         session.say(old.text(group, version, kind, path), end="")

@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Final
 
-from knarr.kubectl.changing import SAVE_CONFIG, field_manager
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.making import (
+from knarr.kubectl.generators.objects import (
     OVERRIDES,
     SERVICES,
     create,
@@ -19,9 +18,10 @@ from knarr.kubectl.making import (
     overridden,
     pairs,
 )
-from knarr.kubectl.outputs import DRY_RUN, PRINT
+from knarr.kubectl.printers.output import DRY_RUN, PRINT
+from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import FILES, Item, for_each
 
 _KINDS: Final = {
     ("", "ReplicationController"),

@@ -12,10 +12,10 @@ from knarr.client.wire import each
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import PRINT, Printer, formatted
-from knarr.kubectl.rows import Rows
+from knarr.kubectl.printers.output import PRINT, Printer, formatted
+from knarr.kubectl.printers.table import Rows
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, find, pages, typed
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
-from knarr.kubectl.targets import ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, find, pages, typed
 
 _FORMATS: Final = (
     *("custom-columns", "custom-columns-file", "go-template", "go-template-file", "json", "jsonpath"),
@@ -47,7 +47,7 @@ def _get(session: Session, line: Line) -> None:
         raise CommandError("subresource cannot be used when bulk resources are specified")
     show = _printer(session)
     if flags.watch or flags.watch_only:
-        from knarr.kubectl.watching import watch
+        from knarr.kubectl.printers.watch import watch
 
         watch(session, flags, targets, show)
     elif show is None:
@@ -64,7 +64,7 @@ def _printer(session: Session) -> Printer | None:
     if flags.output in ("", "wide") and not flags.template:
         return None
     if flags.output.startswith("custom-columns"):
-        from knarr.kubectl.columns import columns
+        from knarr.kubectl.printers.custom_columns import columns
 
         return columns(session, flags.output)
     return formatted(session, flags.output or "go-template", _FORMATS)
@@ -97,7 +97,7 @@ def _tables(session: Session, targets: Sequence[Place]) -> None:
             separate = printed and not flags.no_headers
             last, rows = target.served, Rows(session, target, with_kind=several or flags.show_kind)
         if flags.sort_by:
-            from knarr.kubectl.sorting import sort_rows
+            from knarr.kubectl.printers.sorter import sort_rows
 
             sort_rows(table, flags.sort_by)
         text = rows.text(table)
@@ -143,7 +143,7 @@ def _objects(session: Session, targets: Sequence[Place], show: Printer, *, singl
         show(items[0])
     elif items or not flags.ignore_not_found:
         if flags.sort_by:
-            from knarr.kubectl.sorting import sort_objects
+            from knarr.kubectl.printers.sorter import sort_objects
 
             sort_objects(items, flags.sort_by)
         show({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": items})

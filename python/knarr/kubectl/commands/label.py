@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from knarr.kubectl.changing import compact, field_manager, query
+from knarr.kubectl.apply.create_patch import merge
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.marking import MARK, Changes, check, is_single, show_list, split, unversioned
-from knarr.kubectl.outputs import dry_run, printer
-from knarr.kubectl.patches import merge
+from knarr.kubectl.printers.output import dry_run, printer
+from knarr.kubectl.resource.builder import Item, documents, for_each
+from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
+from knarr.kubectl.resource.mutation import compact, field_manager, query
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import Item, documents, for_each
 
 _VALUE: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
 _LENGTH: Final = 63

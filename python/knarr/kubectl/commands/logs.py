@@ -13,7 +13,10 @@ from knarr.client.wire import each
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.pods import (
+from knarr.kubectl.remote.streams import put
+from knarr.kubectl.resource.builder import SELECTOR, Item
+from knarr.kubectl.session import Object, Place, Session
+from knarr.kubectl.workloads.pods import (
     CONTAINER,
     DEFAULT_CONTAINER,
     by_logging,
@@ -23,9 +26,6 @@ from knarr.kubectl.pods import (
     pods_of,
     running_timeout,
 )
-from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.streams import put
-from knarr.kubectl.targets import SELECTOR, Item
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # lines of each container that a selector finds

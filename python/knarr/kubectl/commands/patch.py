@@ -7,15 +7,15 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.codec import YamlError, json_loads, yaml_load_all
 from knarr.kubectl import merging
-from knarr.kubectl.changing import SUBRESOURCE, field_manager, query
+from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, name_of, printer
-from knarr.kubectl.patches import same
-from knarr.kubectl.schemas import schema
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
+from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
+from knarr.kubectl.resource.mutation import SUBRESOURCE, field_manager, query
 from knarr.kubectl.session import PATCH_TYPES, Object, Session
-from knarr.kubectl.targets import FILES, Item, documents, for_each, manifests
 
 _TYPES = ("json", "merge", "strategic")
 _UNSUPPORTED = 415

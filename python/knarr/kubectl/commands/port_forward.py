@@ -14,10 +14,10 @@ from knarr.client.http import HttpClient
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.pods import lookup, pod_of, running_timeout
-from knarr.kubectl.ports import Port, addresses, forwarded
+from knarr.kubectl.remote.ports import Port, addresses, forwarded
+from knarr.kubectl.remote.streams import put
 from knarr.kubectl.session import Session
-from knarr.kubectl.streams import put
+from knarr.kubectl.workloads.pods import lookup, pod_of, running_timeout
 
 if TYPE_CHECKING:
     from asyncio import Future, StreamReader, StreamWriter

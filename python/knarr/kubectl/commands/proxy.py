@@ -14,8 +14,8 @@ from knarr.kubectl.session import Session
 def _proxy(session: Session, line: Line) -> None:
     import asyncio
 
-    from knarr.kubectl.proxying import Filter, Server, patterns, run
-    from knarr.kubectl.upstream import Upstream
+    from knarr.kubectl.proxy.server import Filter, Server, patterns, run
+    from knarr.kubectl.proxy.upstream import Upstream
 
     flags = line.flags
     files = Path(flags.www) if flags.www else None

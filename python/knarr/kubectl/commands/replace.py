@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.kubectl import raw
-from knarr.kubectl.changing import SAVE_CONFIG, SUBRESOURCE, VALIDATE, field_manager, query, saved, sourced
 from knarr.kubectl.command import Command
-from knarr.kubectl.deleting import DELETE, How, delete, wait
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource import raw
+from knarr.kubectl.resource.builder import FILES, Item, manifests
+from knarr.kubectl.resource.delete import DELETE, How, delete, wait
+from knarr.kubectl.resource.mutation import SAVE_CONFIG, SUBRESOURCE, VALIDATE, field_manager, query, saved, sourced
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import FILES, Item, manifests
 
 _GONE = 300.0  # how long --force waits for a deletion, in seconds
 

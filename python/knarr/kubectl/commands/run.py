@@ -6,16 +6,16 @@ import re
 from typing import Final
 
 from knarr.client.protocol import Resource
-from knarr.kubectl.changing import SAVE_CONFIG, field_manager
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.formats import variable
-from knarr.kubectl.making import OVERRIDES, SERVICES, draft, made_printer, metadata, overridden, pairs, send
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run
-from knarr.kubectl.pods import running_timeout
+from knarr.kubectl.generators.objects import OVERRIDES, SERVICES, draft, made_printer, metadata, overridden, pairs, send
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
+from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.streams import QUIET, STDIN, TTY
+from knarr.kubectl.workloads.pods import running_timeout
 
 _PODS: Final = Resource("", "v1", "pods", "Pod")
 
@@ -53,7 +53,7 @@ def _run(session: Session, line: Line) -> None:
         if flags.output == "yaml":
             session.say("---")
     if attached:
-        from knarr.kubectl.attached import run_attached
+        from knarr.kubectl.remote.attach import run_attached
 
         run_attached(session, pod, with_service=flags.expose)
     else:

@@ -9,10 +9,10 @@ from knarr.client.errors import Conflict
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
+from knarr.kubectl.resource.update import gather
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.setting import gather
-from knarr.kubectl.targets import ALL, FILES, SELECTOR
 
 _RETRY_SECONDS: Final = 300.0  # how long another writer may be in the way
 

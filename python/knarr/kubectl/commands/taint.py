@@ -6,16 +6,16 @@ from copy import deepcopy
 from dataclasses import replace
 from typing import Final
 
-from knarr.kubectl.changing import VALIDATE, field_manager, query
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.formats import label_value, qualified_name
-from knarr.kubectl.making import made_printer
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, name_of, printer
+from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
+from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
+from knarr.kubectl.resource.mutation import VALIDATE, field_manager, query
+from knarr.kubectl.resource.update import difference
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import difference
-from knarr.kubectl.targets import ALL, SELECTOR, Item, for_each
 
 _EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 

@@ -10,15 +10,15 @@ from collections.abc import Callable
 from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
+from knarr.client.jsonpath import JsonPath, PathError, relaxed
+from knarr.kits.gofmt import plain
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.following import states, until_gone
-from knarr.kubectl.jsonpath import JsonPath, PathError, relaxed
-from knarr.kubectl.outputs import PRINT, printer
-from knarr.kubectl.printf import plain
+from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, fetch, find
+from knarr.kubectl.resource.watch import states, until_gone
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, fetch, find
 
 _WEEK: Final = 7 * 24 * 3600.0
 _AT_ONCE: Final = 0.001  # look once

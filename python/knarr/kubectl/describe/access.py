@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from knarr.client.errors import ApiError
+from knarr.kits.gofmt import plain
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, duration, joined, pairs, written
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.printf import plain
 from knarr.kubectl.session import Object
 
 _ACCOUNT = "kubernetes.io/service-account"

@@ -8,9 +8,9 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from knarr.codec import Quantity
+from knarr.kits.gofmt import plain, quoted
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import commas, titled, written
-from knarr.kubectl.printf import plain, quoted
 from knarr.kubectl.session import Object
 
 #: The fields of a pod whose values kubectl looks up for the environment.

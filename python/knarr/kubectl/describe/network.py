@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from knarr.client.errors import ApiError
+from knarr.kits.gofmt import plain
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, parsed, selector, written
-from knarr.kubectl.printf import plain
 from knarr.kubectl.session import Object
 
 _SERVICE_LABEL = "kubernetes.io/service-name"

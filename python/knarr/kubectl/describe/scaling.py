@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from knarr.kits.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, pairs, written
-from knarr.kubectl.printf import quoted
 from knarr.kubectl.session import Object
 
 

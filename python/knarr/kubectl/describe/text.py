@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from knarr.kubectl.printf import plain
-from knarr.kubectl.tabs import align, visible
+from knarr.kits.gofmt import plain
+from knarr.kubectl.printers.tabwriter import align, visible
 
 
 class Text:

@@ -12,8 +12,16 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
-from knarr.kubectl.applying import Update
-from knarr.kubectl.changing import (
+from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager, migrate
+from knarr.kubectl.apply.patcher import Update
+from knarr.kubectl.apply.prune import PRUNE, allowed, stale
+from knarr.kubectl.command import Command
+from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests
+from knarr.kubectl.resource.delete import DELETE, How, remove, wait
+from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     SUBRESOURCE,
     VALIDATE,
@@ -25,15 +33,7 @@ from knarr.kubectl.changing import (
     sourced,
     with_configuration,
 )
-from knarr.kubectl.command import Command
-from knarr.kubectl.deleting import DELETE, How, remove, wait
-from knarr.kubectl.errors import CommandError, raise_all
-from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.ownership import CLIENT_SIDE, manager, migrate
-from knarr.kubectl.pruning import PRUNE, allowed, stale
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import ALL, FILES, SELECTOR, Item, manifests
 
 _GONE: Final = 300.0  # how long --force waits for a deletion, in seconds
 _CONFLICT: Final = """

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.codec import json_loads
-from knarr.kubectl.changing import LAST_APPLIED, VALIDATE, compact, field_manager, last_applied, query
+from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.command import Command
-from knarr.kubectl.editing import edit
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.outputs import PRINT, printer
-from knarr.kubectl.patches import same
+from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.resource.builder import FILES, Item, for_each
+from knarr.kubectl.resource.editor import edit
+from knarr.kubectl.resource.mutation import LAST_APPLIED, VALIDATE, compact, field_manager, last_applied, query
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import FILES, Item, for_each
 
 _HEAD: Final = """\
 # Please edit the 'last-applied-configuration' annotations below.

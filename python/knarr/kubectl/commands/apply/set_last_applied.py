@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.kubectl.changing import LAST_APPLIED, compact, described, last_applied, sourced
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource.builder import FILES, MISSING, manifests
+from knarr.kubectl.resource.mutation import LAST_APPLIED, compact, described, last_applied, sourced
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import FILES, MISSING, manifests
 
 
 def _set(session: Session, line: Line) -> None:

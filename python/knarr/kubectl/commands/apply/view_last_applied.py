@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from knarr.codec import json_dumps, json_loads, yaml_dump
-from knarr.kubectl.changing import last_applied
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, for_each
+from knarr.kubectl.resource.mutation import last_applied
 from knarr.kubectl.session import Session
-from knarr.kubectl.targets import ALL, FILES, SELECTOR, Item, for_each
 
 
 def _view(session: Session, line: Line) -> None:

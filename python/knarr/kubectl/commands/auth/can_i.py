@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.discovery import named
+from knarr.kits.gofmt import plain
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.access import rows
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printf import plain
+from knarr.kubectl.printers.tabwriter import Table
+from knarr.kubectl.resource.builder import ALL_NAMESPACES
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.tabs import Table
-from knarr.kubectl.targets import ALL_NAMESPACES
 
 _VERSION: Final = "authorization.k8s.io/v1"
 _HEAD: Final = ["Resources", "Non-Resource URLs", "Resource Names", "Verbs"]

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, NotFound
+from knarr.kubectl.auth.reconcile import Change, reconciled
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.reconciling import Change, reconciled
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource.builder import FILES, manifests
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import FILES, manifests
 
 _GROUP: Final = "rbac.authorization.k8s.io"
 _ATTEMPTS: Final = 3  # somebody may create or delete the object at the same time

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import Forbidden, NotFound
+from knarr.kits.gofmt import plain
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.outputs import PRINT, formatted
-from knarr.kubectl.printf import plain
+from knarr.kubectl.printers.output import PRINT, formatted
+from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
-from knarr.kubectl.tabs import Table
 
 _VERSION: Final = "authentication.k8s.io/v1"
 

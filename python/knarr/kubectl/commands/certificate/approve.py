@@ -1,5 +1,5 @@
 """kubectl certificate approve"""
 
-from knarr.kubectl.signing import decision
+from knarr.kubectl.auth.csr_approval import decision
 
 COMMAND = decision("approve", "Approved")

@@ -1,5 +1,5 @@
 """kubectl certificate deny"""
 
-from knarr.kubectl.signing import decision
+from knarr.kubectl.auth.csr_approval import decision
 
 COMMAND = decision("deny", "Denied")

@@ -9,9 +9,9 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import encoded, shown
+from knarr.kubectl.printers.output import encoded, shown
+from knarr.kubectl.resource.builder import ALL_NAMESPACES
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.targets import ALL_NAMESPACES
 
 _KINDS: Final = {
     "events": "/api/v1/namespaces/{}/events",

@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.kubeconfigs import delete_entry
+from knarr.kubectl.config.files import delete_entry
 
 COMMAND = Command(usage="NAME", help="Delete a user from the kubeconfig.", run=delete_entry("users"))

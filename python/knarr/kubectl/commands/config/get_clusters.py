@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.kubeconfigs import list_entries
+from knarr.kubectl.config.files import list_entries
 
 COMMAND = Command(usage="", help="List the clusters of the kubeconfig.", run=list_entries("clusters"))

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
+from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
-from knarr.kubectl.tabs import Table
 
 
 def _get_contexts(session: Session, line: Line) -> None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
 from knarr.kubectl.session import Session
 
 

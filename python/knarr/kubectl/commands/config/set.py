@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from knarr.kubectl import properties
 from knarr.kubectl.command import Command
+from knarr.kubectl.config import properties
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
 from knarr.kubectl.session import Session
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
 from knarr.kubectl.session import Session
 
 _FIELDS: Final = ("cluster", "user", "namespace")

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
 from knarr.kubectl.session import Object, Session
 
 _MODES: Final = ("IfAvailable", "Never", "Always")

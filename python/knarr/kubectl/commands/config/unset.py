@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from knarr.kubectl import properties
 from knarr.kubectl.command import Command
+from knarr.kubectl.config import properties
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import UsageError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
 from knarr.kubectl.session import Session
 
 

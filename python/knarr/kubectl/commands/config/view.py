@@ -6,10 +6,10 @@ import base64
 from typing import Final
 
 from knarr.kubectl.command import Command
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.kubeconfigs import Kubeconfigs
-from knarr.kubectl.outputs import PRINT, formatted
+from knarr.kubectl.printers.output import PRINT, formatted
 from knarr.kubectl.session import Session
 
 _FILES: Final = {"clusters": ("certificate-authority",), "users": ("client-certificate", "client-key")}

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from knarr.client.errors import ApiError
-from knarr.kubectl import raw
-from knarr.kubectl.changing import query, saved, sourced
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.making import CREATE
-from knarr.kubectl.outputs import dry_run, printer
+from knarr.kubectl.generators.objects import CREATE
+from knarr.kubectl.printers.output import dry_run, printer
+from knarr.kubectl.resource import raw
+from knarr.kubectl.resource.builder import FILES, SELECTOR, manifests
+from knarr.kubectl.resource.mutation import query, saved, sourced
 from knarr.kubectl.session import Session
-from knarr.kubectl.targets import FILES, SELECTOR, manifests
 
 
 def _create(session: Session, line: Line) -> None:

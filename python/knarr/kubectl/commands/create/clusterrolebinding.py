@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Resource
+from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of
-from knarr.kubectl.rbac import GROUP, SUBJECTS, subjects
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
 _BINDINGS: Final = Resource(GROUP, "v1", "clusterrolebindings", "ClusterRoleBinding", namespaced=False)

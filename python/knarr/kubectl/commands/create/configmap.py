@@ -6,12 +6,12 @@ import base64
 from typing import Final
 
 from knarr.client.protocol import Resource
-from knarr.kubectl import sources
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.formats import config_key
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators import sources
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
 
 _CONFIG_MAPS: Final = Resource("", "v1", "configmaps", "ConfigMap")

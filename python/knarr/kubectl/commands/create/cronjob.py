@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Session
 
 _CRONJOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")

@@ -9,7 +9,7 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Session
 
 _DEPLOYMENTS: Final = Resource("apps", "v1", "deployments", "Deployment")

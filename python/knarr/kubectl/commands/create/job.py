@@ -8,7 +8,7 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, container, create, draft, metadata, name_of, template
+from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Object, Session
 
 _JOBS: Final = Resource("batch", "v1", "jobs", "Job")

@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
 
 _NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)

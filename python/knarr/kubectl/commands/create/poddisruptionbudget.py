@@ -9,7 +9,7 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of, number_or_name
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
 from knarr.kubectl.selectors import label_selector
 from knarr.kubectl.session import Session
 

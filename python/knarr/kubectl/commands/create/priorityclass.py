@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
 _CLASSES: Final = Resource("scheduling.k8s.io", "v1", "priorityclasses", "PriorityClass", namespaced=False)

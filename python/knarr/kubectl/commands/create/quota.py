@@ -8,7 +8,7 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, amounts, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import CREATE, amounts, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
 _QUOTAS: Final = Resource("", "v1", "resourcequotas", "ResourceQuota")

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Resource
+from knarr.kubectl.auth.rules import GROUP, ROLE, check, rules, targets, verbs
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.making import CREATE, create, draft, metadata, name_of
-from knarr.kubectl.rbac import GROUP, ROLE, check, rules, targets, verbs
+from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
 
 _ROLES: Final = Resource(GROUP, "v1", "roles", "Role")

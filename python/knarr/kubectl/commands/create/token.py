@@ -10,8 +10,8 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.making import name_of
-from knarr.kubectl.outputs import PRINT, printer
+from knarr.kubectl.generators.objects import name_of
+from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.session import Object, Session
 
 _ACCOUNTS: Final = Resource("", "v1", "serviceaccounts", "ServiceAccount")

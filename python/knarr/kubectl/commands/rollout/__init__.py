@@ -5,16 +5,16 @@ from __future__ import annotations
 from copy import deepcopy
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.changing import field_manager, query
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.making import made_printer
-from knarr.kubectl.outputs import PRINT
-from knarr.kubectl.rollouts import check
+from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.printers.output import PRINT
+from knarr.kubectl.resource.builder import FILES, SELECTOR
+from knarr.kubectl.resource.mutation import field_manager, query
+from knarr.kubectl.resource.update import Change, difference, gather
 from knarr.kubectl.session import Session
-from knarr.kubectl.setting import Change, difference, gather
-from knarr.kubectl.targets import FILES, SELECTOR
+from knarr.kubectl.workloads.rollouts import check
 
 #: Flags of pause, resume and restart.
 FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))

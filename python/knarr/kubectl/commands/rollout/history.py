@@ -5,12 +5,12 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import made_printer
-from knarr.kubectl.outputs import PRINT, printer
-from knarr.kubectl.rollouts import CAUSE, Revision, check, check_kind, described, revisions
+from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.printers.tabwriter import align
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.tabs import align
-from knarr.kubectl.targets import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check, check_kind, described, revisions
 
 
 def _history(session: Session, line: Line) -> None:

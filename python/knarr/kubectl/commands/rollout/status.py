@@ -5,10 +5,10 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.following import states
-from knarr.kubectl.rollouts import check, status
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.targets import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.workloads.rollouts import check, status
 
 
 def _status(session: Session, line: Line) -> None:

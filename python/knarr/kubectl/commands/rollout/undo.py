@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.changing import LAST_APPLIED
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.outputs import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.rollouts import HASH, REVISION, Revision, check, check_kind, described, revisions, same
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.resource.mutation import LAST_APPLIED
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.targets import FILES, SELECTOR, Item, for_each
+from knarr.kubectl.workloads.rollouts import HASH, REVISION, Revision, check, check_kind, described, revisions, same
 
 #: Annotations of the deployment that do not belong to a revision.
 _OWN: Final = (

@@ -5,9 +5,9 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.marking import split
+from knarr.kubectl.resource.label_annotate import split
+from knarr.kubectl.resource.update import SET, chosen, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import SET, chosen, pod_spec, set_fields
 
 
 def _image(session: Session, line: Line) -> None:

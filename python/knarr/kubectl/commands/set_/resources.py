@@ -5,9 +5,9 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import amounts
+from knarr.kubectl.generators.objects import amounts
+from knarr.kubectl.resource.update import CONTAINERS, SET, chosen, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import CONTAINERS, SET, chosen, pod_spec, set_fields
 
 
 def _resources(session: Session, line: Line) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.resource.update import SET, set_fields
 from knarr.kubectl.selectors import label_selector
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import SET, set_fields
 
 
 def _selector(session: Session, line: Line) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
+from knarr.kubectl.resource.update import SET, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import SET, pod_spec, set_fields
 
 
 def _account(session: Session, line: Line) -> None:

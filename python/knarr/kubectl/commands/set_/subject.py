@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from knarr.kubectl.auth.rules import GROUP, SUBJECTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.rbac import GROUP, SUBJECTS
+from knarr.kubectl.resource.update import SET, set_fields
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.setting import SET, set_fields
 
 
 def _subject(session: Session, line: Line) -> None:

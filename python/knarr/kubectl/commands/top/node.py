@@ -6,10 +6,10 @@ from knarr.codec import Quantity
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.printers.metrics import NO_HEADERS, SORT_BY, Usage, cells, check, measured, order, used
+from knarr.kubectl.printers.tabwriter import Table
+from knarr.kubectl.resource.builder import SELECTOR
 from knarr.kubectl.session import Session
-from knarr.kubectl.tabs import Table
-from knarr.kubectl.targets import SELECTOR
-from knarr.kubectl.usage import NO_HEADERS, SORT_BY, Usage, cells, check, measured, order, used
 
 _UNKNOWN = ["<unknown>"] * 4
 

@@ -8,10 +8,10 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import duration, parsed
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.printers.metrics import NO_HEADERS, SORT_BY, cells, check, measured, order, used
+from knarr.kubectl.printers.tabwriter import Table
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
 from knarr.kubectl.session import Object, Params, Session
-from knarr.kubectl.tabs import Table
-from knarr.kubectl.targets import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
-from knarr.kubectl.usage import NO_HEADERS, SORT_BY, cells, check, measured, order, used
 
 _DELAY_SECONDS = 120  # a pod may need as long until its metrics are there
 

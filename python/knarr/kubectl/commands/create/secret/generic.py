@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from knarr.kubectl import sources
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.secret import create_secret
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, name_of
+from knarr.kubectl.generators import sources
+from knarr.kubectl.generators.objects import CREATE, name_of
 from knarr.kubectl.session import Session
 
 

@@ -8,9 +8,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.secret import create_secret
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.making import CREATE, name_of
+from knarr.kubectl.generators.objects import CREATE, name_of
+from knarr.kubectl.generators.sources import HASH
 from knarr.kubectl.session import Session
-from knarr.kubectl.sources import HASH
 
 
 def _tls(session: Session, line: Line) -> None:

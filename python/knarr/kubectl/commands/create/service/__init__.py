@@ -9,7 +9,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.formats import port_name
-from knarr.kubectl.making import SERVICES, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import SERVICES, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
 TCP: Final = Flag("tcp", "A port, and the port of the pods: 80:8080.", (), commas=True)

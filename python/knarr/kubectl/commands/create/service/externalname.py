@@ -7,7 +7,7 @@ from knarr.kubectl.commands.create.service import TCP, create_service
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.formats import subdomain
-from knarr.kubectl.making import CREATE
+from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.session import Session
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.service import TCP, create_service
 from knarr.kubectl.flags import Line
-from knarr.kubectl.making import CREATE
+from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.session import Session
 
 

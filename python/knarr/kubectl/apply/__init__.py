@@ -1,0 +1,1 @@
+"""Client-side apply: three-way patches, managed fields and pruning."""

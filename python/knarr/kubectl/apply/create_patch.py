@@ -1,0 +1,256 @@
+"""Computes patches between objects, exactly as kubectl does, so that the server receives the same request.
+
+Both types exist with two and with three objects. With two, the patch turns the first into the second. With three, as
+for `apply`, it does so for the live object, and deletes only what the user has deleted from the configuration:
+
+    applied  {a: 1, b: 1}     what was applied last
+    wanted   {a: 2}           what is to be applied now
+    live     {a: 1, b: 1, c: 1}
+    patch    {a: 2, b: null}  c is another's
+
+Lists that are merged by a key need directives. With `a` deleted from the list, and `b` changed:
+
+    {"$setElementOrder/list": [{"name": "b"}], "list": [{"name": "b", "x": 2}, {"name": "a", "$patch": "delete"}]}
+
+Sources: apimachinery `strategicpatch/patch.go` and `jsonmergepatch/patch.go`; evanphx/json-patch `merge.go`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from knarr.kubectl.apply.patch_schema import Rule, Schema, UnknownField
+from knarr.kubectl.errors import CommandError
+
+Object = dict[str, Any]
+
+_ORDER: Final = "$setElementOrder/"
+_DELETE: Final = "$deleteFromPrimitiveList/"
+_RETAIN: Final = "$retainKeys"
+_DIRECTIVE: Final = "$patch"
+
+
+class _Want(NamedTuple):
+    """Which differences belong into a patch. changes: additions, too."""
+
+    changes: bool = True
+    deletions: bool = True
+
+
+# ---- strategic merge patches ----
+
+
+def strategic(schema: Schema, old: Object, new: Object) -> Object:
+    """The patch from `old` to `new`. Raises CommandError if the objects do not fit the schema."""
+    return _difference(schema, old, new, _Want())
+
+
+def strategic_apply(schema: Schema, applied: Object, wanted: Object, live: Object) -> Object:
+    """The patch for a live object. Raises CommandError if the objects do not fit the schema."""
+    changes = _difference(schema, live, wanted, _Want(deletions=False))
+    deletions = _difference(schema, applied, wanted, _Want(changes=False))
+    return _joined(schema, deletions, changes)
+
+
+def _difference(schema: Schema, old: Object, new: Object, want: _Want, *, retain: bool = False) -> Object:
+    patch: Object = {}
+    for name, value in new.items():
+        before: Any = old.get(name)
+        if name not in old or type(before) is not type(value) or not isinstance(value, (dict, list)):
+            if want.changes and not (name in old and same(before, value)):
+                patch[name] = value
+        elif isinstance(value, dict):
+            patch |= _object(schema, name, before, value, want)
+        else:
+            patch |= _list(schema, name, before, value, want)
+    if want.deletions:
+        patch |= {name: None for name in old if name not in new}
+    kept = sorted(name for name, value in new.items() if value is not None) if retain else []
+    if kept and (patch or any(value is not None and name not in new for name, value in old.items())):
+        patch[_RETAIN] = kept
+    return patch
+
+
+def _object(schema: Schema, name: str, old: Object, new: Object, want: _Want) -> Object:
+    try:
+        inner, rule = schema.field(name)
+    except UnknownField:  # a field that the schema does not have is fine as long as nobody changes it
+        if same(old, new):
+            return {}
+        raise
+    if rule.strategy == "replace":
+        return {name: new} if want.changes else {}
+    patch = _difference(inner, old, new, want, retain=rule.retain)
+    return {name: patch} if patch else {}
+
+
+def _list(schema: Schema, name: str, old: list[Any], new: list[Any], want: _Want) -> Object:
+    try:
+        inner, rule = schema.field(name)
+    except UnknownField:
+        if same(old, new):
+            return {}
+        raise
+    if rule.strategy != "merge":
+        return {name: new} if want.changes and not same(old, new) else {}
+    if not old:
+        return {name: new} if want.changes and new else {}
+    kinds = {type(item) for item in [*old, *new]}
+    if len(kinds) > 1:
+        raise CommandError(f"list element types are not identical: {_text([old, new])}")
+    parts = _items(inner, rule, old, new, want) if dict in kinds else _values(old, new, want)
+    return {prefix + name: items for prefix, items in zip(("", _DELETE, _ORDER), parts, strict=True) if items}
+
+
+Parts = tuple[list[Any], list[Any], list[Any]]
+"""For one list: items to merge, plain values to delete, and the order of the result."""
+
+
+def _items(schema: Schema, rule: Rule, old: list[Object], new: list[Object], want: _Want) -> Parts:
+    """For a list of objects."""
+    changed: list[Object] = []
+    deleted: list[Object] = []
+    for before, after in _pairs(old, new, lambda item: _text(_key(item, rule.key))):
+        if before is None:
+            changed += [after] if want.changes else []
+        elif after is None:
+            deleted += [{rule.key: before[rule.key], _DIRECTIVE: "delete"}] if want.deletions else []
+        elif patch := _difference(schema, before, after, want, retain=rule.retain):
+            changed.append(patch | {rule.key: after[rule.key]})
+    patches = _in_order(changed, new, rule.key) + deleted
+    keys = [item[rule.key] for item in new]
+    moved = want.changes and [item[rule.key] for item in old] != keys
+    return patches, [], [{rule.key: key} for key in keys] if patches or moved else []
+
+
+def _values(old: list[Any], new: list[Any], want: _Want) -> Parts:
+    """For a list of plain values, such as finalizers."""
+    pairs = _pairs(old, new, _text)
+    added = [after for before, after in pairs if before is None] if want.changes else []
+    deleted = [before for before, after in pairs if after is None] if want.deletions else []
+    # kubectl sorts the old values before it compares them, so some equal lists get an order, too
+    moved = want.changes and sorted(old, key=_text) != new
+    return sorted(added, key=new.index), list(dict.fromkeys(deleted)), new if deleted or moved else []
+
+
+def _pairs(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tuple[Any, Any]]:
+    """The items of both lists, sorted by a key and matched by it; None where one has no match. Two items of one list
+    may have the same key, such as the TCP and the UDP port 53. Like kubectl, match the last ones first."""
+    before, after = sorted(reversed(old), key=key), sorted(reversed(new), key=key)
+    pairs: list[tuple[Any, Any]] = []
+    while before and after:
+        left, right = key(before[0]), key(after[0])
+        pairs.append((before.pop(0) if left <= right else None, after.pop(0) if right <= left else None))
+    return pairs + [(item, None) for item in before] + [(None, item) for item in after]
+
+
+def _joined(schema: Schema, deletions: Object, changes: Object) -> Object:
+    """Both patches in one."""
+    patch = dict(deletions)
+    for name, value in changes.items():
+        have = patch.get(name)
+        if isinstance(have, dict) and isinstance(value, dict):
+            patch[name] = _joined(schema.field(name)[0], have, value)
+        elif isinstance(have, list) and isinstance(value, list) and not name.startswith("$"):
+            inner, rule = schema.field(name)
+            order = changes.get(_ORDER + name) or deletions.get(_ORDER + name) or value
+            patch[name] = _joined_items(inner, rule.key, have, value, order)
+        else:
+            patch[name] = value
+    return patch
+
+
+def _joined_items(
+    schema: Schema, key: str, deletions: list[Object], changes: list[Object], order: list[Any]
+) -> list[Object]:
+    deleted = [item for item in deletions if _DIRECTIVE in item]
+    patches = [item for item in deletions if _DIRECTIVE not in item]
+    for item in changes:
+        at = next((at for at, each in enumerate(patches) if each[key] == item[key]), None)
+        if at is None:
+            patches.append(item)
+        else:
+            patches[at] = _joined(schema, patches[at], item)
+    return _in_order(patches, order, key) + deleted
+
+
+def _in_order(items: list[Object], order: Sequence[Object], key: str) -> list[Object]:
+    keys = [each[key] for each in order]
+    return sorted(items, key=lambda item: keys.index(item[key]))
+
+
+def _key(item: Object, key: str) -> Any:
+    if key not in item:
+        raise CommandError(f"map: {_text(item)} does not contain declared merge key: {key}")
+    return item[key]
+
+
+def _text(value: Any) -> str:
+    """As Go prints it with %v."""
+    match value:
+        case None:
+            return "<nil>"
+        case bool():
+            return str(value).lower()
+        case dict():
+            return f"map[{' '.join(f'{key}:{_text(value[key])}' for key in sorted(value))}]"
+        case list():
+            return f"[{' '.join(map(_text, value))}]"
+    return str(value)
+
+
+# ---- JSON merge patches ----
+
+
+def merge(old: Object, new: Object) -> Object:
+    """The patch from `old` to `new`."""
+    patch: Object = {name: None for name in old if name not in new}
+    for name, value in new.items():
+        before: Any = old.get(name)
+        if name in old and isinstance(before, dict) and isinstance(value, dict):
+            inner = merge(before, value)
+            patch |= {name: inner} if inner else {}
+        elif name not in old or not same(before, value):
+            patch[name] = value
+    return patch
+
+
+def merge_apply(applied: Object, wanted: Object, live: Object) -> Object:
+    """The patch for a live object."""
+    return _merged(_nulls(merge(applied, wanted)), _without_nulls(merge(live, wanted)))
+
+
+def _nulls(patch: Object) -> Object:
+    """What a patch deletes."""
+    inner = {name: _nulls(value) if isinstance(value, dict) else value for name, value in patch.items()}
+    return {name: value for name, value in inner.items() if value is None or (isinstance(value, dict) and value)}
+
+
+def _without_nulls(patch: Object) -> Object:
+    """What a patch sets. An empty object is a value, unless it became empty here."""
+    kept: Object = {}
+    for name, value in patch.items():
+        if isinstance(value, dict) and value:
+            inner = _without_nulls(value)
+            kept |= {name: inner} if inner else {}
+        elif value is not None:
+            kept[name] = value
+    return kept
+
+
+def _merged(old: Object, new: Object) -> Object:
+    both = dict(old)
+    for name, value in new.items():
+        have = both.get(name)
+        both[name] = _merged(have, value) if isinstance(have, dict) and isinstance(value, dict) else value
+    return both
+
+
+def same(left: Any, right: Any) -> bool:
+    """Whether two JSON values are equal. In Python, True == 1 is, too."""
+    if isinstance(left, dict) and isinstance(right, dict):
+        return left.keys() == right.keys() and all(same(value, right[name]) for name, value in left.items())
+    if isinstance(left, list) and isinstance(right, list):
+        return len(left) == len(right) and all(map(same, left, right))
+    return isinstance(left, bool) is isinstance(right, bool) and bool(left == right)

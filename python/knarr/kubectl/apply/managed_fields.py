@@ -1,0 +1,125 @@
+"""Moves an object from client-side to server-side apply.
+
+Server-side apply removes the fields that are gone from a configuration, but only those that its manager owns. After a
+client-side apply, they belong to another manager, so they would stay forever. Therefore kubectl gives them to the new
+one after the first server-side apply, and applies again. The annotation of the client-side apply gets a manager of its
+own, so that it stays, and users can go back.
+
+Sources: kubectl `pkg/cmd/apply/apply.go`; client-go `util/csaupgrade/upgrade.go`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, Conflict
+from knarr.kubectl.flags import Flags
+from knarr.kubectl.resource.mutation import LAST_APPLIED, last_applied
+from knarr.kubectl.session import Object, Place, Session
+
+CLIENT_SIDE: Final = "kubectl-client-side-apply"
+SERVER_SIDE: Final = "kubectl"
+_ANNOTATION: Final = "kubectl-last-applied"
+_RETRIES: Final = 5
+_RETRY: Final = "This is non-fatal and will be retried next time you apply. Error:"
+
+Entry = dict[str, Any]
+
+
+def manager(flags: Flags) -> str:
+    """The name that will own the fields."""
+    name: str = flags.field_manager
+    return SERVER_SIDE if flags.server_side and not flags.is_given("field-manager") else name
+
+
+def migrate(session: Session, place: Place, item: Object, query: Mapping[str, str]) -> tuple[Object, bool]:
+    """item: the result of a server-side apply, and query its parameters. Returns the object's new state, and whether
+    the configuration must be applied again. Failures are only warnings."""
+    owner = query["fieldManager"]
+    try:
+        if owner == SERVER_SIDE and last_applied(item) and not _owners(item, "Apply"):
+            item = _keep_annotation(session, place, item, query)
+    except ApiError as error:
+        what = "failed to migrate kubectl.kubernetes.io/last-applied-configuration for Server-Side Apply."
+        session.warn(f"Warning: {what} {_RETRY} {error.message}")
+        return item, False
+    old = {entry["manager"] for entry in _owners(item, "Update")}
+    try:
+        for attempt in range(_RETRIES):
+            entries = item["metadata"].get("managedFields") or []
+            wanted = entries
+            for name in sorted(old):
+                wanted = handed_over(wanted, name, owner)
+            if wanted == entries:
+                return item, False
+            # not `test` but `replace`: then a concurrent change is a Conflict, and not an invalid request
+            patch = [
+                {"op": "replace", "path": "/metadata/managedFields", "value": wanted},
+                {"op": "replace", "path": "/metadata/resourceVersion", "value": item["metadata"]["resourceVersion"]},
+            ]
+            try:
+                return session.patch(place.path(), "json", patch, query), True
+            except Conflict:
+                if attempt == _RETRIES - 1:
+                    raise
+                item = session.get(place.path())
+    except ApiError as error:
+        what = "server rejected managed fields migration to Server-Side Apply."
+        session.warn(f"Warning: {what} {_RETRY} {error.message}")
+    return item, False
+
+
+def _keep_annotation(session: Session, place: Place, item: Object, query: Mapping[str, str]) -> Object:
+    meta = {name: item["metadata"][name] for name in ("name", "namespace") if name in item["metadata"]}
+    only = {"apiVersion": item["apiVersion"], "kind": item["kind"]}
+    only["metadata"] = meta | {"annotations": {LAST_APPLIED: last_applied(item)}}
+    return session.patch(place.path(), "apply", only, {**query, "fieldManager": _ANNOTATION})
+
+
+def _owners(item: Object, operation: str) -> list[Entry]:
+    """The managers that own the annotation."""
+    path = ("f:metadata", "f:annotations", f"f:{LAST_APPLIED}")
+    found = []
+    for entry in item["metadata"].get("managedFields") or []:
+        fields = entry.get("fieldsV1")
+        for name in path:
+            fields = fields.get(name) if isinstance(fields, dict) else None
+        if entry.get("operation") == operation and fields is not None:
+            found.append(entry)
+    return found
+
+
+def handed_over(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
+    """managedFields in which `new` owns by apply what `old` owned by updates."""
+
+    def updated(entry: Entry) -> bool:
+        return entry["manager"] == old and entry["operation"] == "Update" and not entry.get("subresource")
+
+    def applied(entry: Entry) -> bool:
+        return entry["manager"] == new and entry["operation"] == "Apply" and not entry.get("subresource")
+
+    at = next((at for at, entry in enumerate(entries) if applied(entry)), None)
+    if at is None:
+        at = next((at for at, entry in enumerate(entries) if updated(entry)), None)
+    if at is None:
+        return list(entries)
+    target: Entry = entries[at] | {"manager": new, "operation": "Apply"}
+    same_version = (each for each in entries if updated(each) and each["apiVersion"] == target["apiVersion"])
+    other = next(same_version, None)
+    if other is not None:
+        target["fieldsV1"] = united(target["fieldsV1"], other["fieldsV1"])
+    kept = [target if each is entries[at] else each for each in entries]
+    return [each for each in kept if not updated(each)]
+
+
+def united(left: Entry, right: Entry) -> Entry:
+    """The fields of both sets. In this format, {} is a field, and {"f:a": {}} a field within one that is itself in the
+    set only if there is a `.`, too."""
+    if left == right:
+        return left
+    left, right = left or {".": {}}, right or {".": {}}
+    return {
+        name: united(left[name], right[name]) if name in left and name in right else left.get(name, right.get(name))
+        for name in sorted({*left, *right})
+    }

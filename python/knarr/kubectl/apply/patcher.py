@@ -1,0 +1,84 @@
+"""Brings a live object to a wanted configuration, for `apply` and `diff`.
+
+Source: kubectl `pkg/cmd/apply/patcher.go`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from knarr.client.errors import Conflict
+from knarr.codec import JsonError, json_loads
+from knarr.kubectl.apply.create_patch import merge, merge_apply, strategic, strategic_apply
+from knarr.kubectl.apply.patch_schema import Schema, UnknownField, schema
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.resource.mutation import last_applied
+from knarr.kubectl.session import Object, Place, Session
+
+_RETRIES: Final = 5
+
+
+@dataclass
+class Update:
+    """The change of one object. wanted: its new configuration. query: the parameters of the request. patch: what was
+    sent last; empty if nothing had to change."""
+
+    session: Session
+    place: Place
+    wanted: Object
+    query: Mapping[str, str]
+    patch: Object = field(default_factory=dict)
+
+    def send(self, live: Object, *, locked: bool = False) -> Object:
+        """Returns the new state. locked: refuse if somebody else has changed the object since `live`; otherwise, try
+        again with the new state. Raises ApiError, CommandError."""
+        for attempt in range(_RETRIES + 1):
+            if attempt:
+                time.sleep(0 if attempt == 1 else 1)
+                live = self.session.get(self.place.path())
+            how, self.patch = difference(self.place, self.wanted, live)
+            if not self.patch:
+                return live
+            if locked:
+                version = live["metadata"]["resourceVersion"]
+                self.patch["metadata"] = (self.patch.get("metadata") or {}) | {"resourceVersion": version}
+            try:
+                return self.session.patch(self.place.path(), how, self.patch, self.query)
+            except Conflict:
+                if locked or attempt == _RETRIES:
+                    raise
+        raise AssertionError("the last attempt returns or raises")
+
+
+def difference(place: Place, wanted: Object, live: Object) -> tuple[str, Object]:
+    """The patch that applies a configuration, and its type. Raises CommandError."""
+    try:
+        applied: Object = json_loads(last_applied(live) or "{}")
+    except JsonError:
+        raise CommandError("invalid JSON document") from None
+    return _patch(
+        place,
+        lambda known: strategic_apply(known, applied, wanted, live),
+        lambda: merge_apply(applied, wanted, live),
+    )
+
+
+def change(place: Place, old: Object, new: Object) -> tuple[str, Object]:
+    """The patch between two states, and its type. Raises CommandError."""
+    return _patch(place, lambda known: strategic(known, old, new), lambda: merge(old, new))
+
+
+def _patch(place: Place, by_schema: Callable[[Schema], Object], plain: Callable[[], Object]) -> tuple[str, Object]:
+    """A strategic patch if possible. Custom kinds have none, and a newer server may have fields whose lists we cannot
+    merge."""
+    resource = place.served.resource
+    known = schema(resource.api_version, resource.kind)
+    if known is not None:
+        try:
+            return "strategic", by_schema(known)
+        except UnknownField:
+            pass
+    return "merge", plain()

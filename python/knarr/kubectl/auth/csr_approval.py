@@ -1,0 +1,85 @@
+"""`certificate approve` and `certificate deny`, which differ in a condition only.
+
+Source: kubectl `pkg/cmd/certificates/certificates.go`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import Final
+
+from knarr.client.errors import ApiError, Conflict
+from knarr.kubectl.command import Command
+from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.printers.output import PRINT, printer
+from knarr.kubectl.resource.builder import FILES, manifests
+from knarr.kubectl.session import Object, Place, Session
+
+_ATTEMPTS: Final = 10
+_OPPOSITE: Final = {"Approved": "Denied", "Denied": "Approved"}
+
+
+def decision(verb: str, condition: str) -> Command:
+    """verb: approve; condition: Approved."""
+    return Command(
+        usage="NAME... | -f FILE",
+        help=f"{verb.capitalize()} certificate signing requests.",
+        run=lambda session, line: _decide(session, line, verb, condition),
+        flags=(*PRINT, *FILES, Flag("force", f"Do it again, even if a request is {condition.lower()}.", default=False)),
+    )
+
+
+def _decide(session: Session, line: Line, verb: str, condition: str) -> None:
+    if not line.words and not line.flags.filename:
+        raise CommandError("one or more CSRs must be specified as <name> or -f <filename>")
+    show = printer(session, condition.lower())
+    errors: list[Exception] = []
+    for place in _places(session, line):
+        try:
+            found = session.get(place.path())
+            _add(session, place, verb, condition)
+            show(found)
+        except (ApiError, CommandError) as error:
+            errors.append(error)
+    raise_all(errors)
+
+
+def _places(session: Session, line: Line) -> Iterator[Place]:
+    for item in manifests(session, line.flags):
+        if item.place.served.resource.kind != "CertificateSigningRequest":
+            found = item.place.served.resource
+            wanted = "CertificateSigningRequest.certificates.k8s.io"
+            raise CommandError(f"can only handle {wanted} objects, got {found.kind}.{found.group}".rstrip("."))
+        yield item.place
+    for name in line.words:
+        yield Place(session.kind("certificatesigningrequests.certificates.k8s.io"), "", name)
+
+
+def _add(session: Session, place: Place, verb: str, condition: str) -> None:
+    """Add the condition, unless the request has it."""
+    for attempt in range(_ATTEMPTS + 1):
+        request = session.get(place.path())
+        status = request.setdefault("status", {})
+        conditions: list[Object] = status.get("conditions") or []
+        if any(each["type"] == _OPPOSITE[condition] for each in conditions):
+            raise CommandError(f'certificate signing request "{place.name}" is already {_OPPOSITE[condition]}')
+        if any(each["type"] == condition for each in conditions):
+            if not session.flags.force:
+                return
+        else:
+            new = {
+                "type": condition,
+                "status": "True",
+                "reason": f"Kubectl{verb.capitalize()}",
+                "message": f"This CSR was {condition.lower()} by kubectl certificate {verb}.",
+                "lastUpdateTime": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}",
+            }
+            status["conditions"] = [*conditions, new]
+        try:
+            session.ask("PUT", place.path("approval"), body=request)
+            return
+        except Conflict:
+            if attempt == _ATTEMPTS:
+                raise

@@ -1,0 +1,144 @@
+"""What may follow on a command line, for the shell's completion. The scripts of `completion` ask for it:
+
+    kubectl __complete get po           ->  pods, podtemplates, ...
+    kubectl __complete get pods -n ''   ->  the names of all namespaces
+
+Each line of the answer is a word, a tab, and what it means. The last line is `:4`, or `:0` if the name of a file may
+follow, too. This is the protocol of spf13/cobra, which kubectl uses, so its scripts understand the answer as well.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.client.kubeconfig import ConfigError
+from knarr.kubectl.config.files import Kubeconfigs
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Line, parse
+from knarr.kubectl.session import GLOBAL, Place, Session
+
+Words = Iterable[tuple[str, str]]
+
+_TIMEOUT: Final = "5s"
+_METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
+_FORMATS: Final = ["json", "yaml", "name", "wide", "jsonpath=", "go-template=", "custom-columns="]
+_FILE_FLAGS: Final = (
+    "filename",
+    "kubeconfig",
+    "certificate-authority",
+    "client-certificate",
+    "client-key",
+    "patch-file",
+)
+#: The kind of the objects that a command is about; "": any kind, which comes first.
+_OBJECTS: Final = {
+    **dict.fromkeys(("annotate", "apply edit-last-applied", "apply view-last-applied", "autoscale", "delete"), ""),
+    **dict.fromkeys(("describe", "edit", "expose", "get", "label", "patch", "scale", "taint", "wait"), ""),
+    **dict.fromkeys((f"rollout {name}" for name in ("history", "pause", "restart", "resume", "status", "undo")), ""),
+    **dict.fromkeys((f"set {name}" for name in ("env", "image", "resources", "selector", "serviceaccount")), ""),
+    **dict.fromkeys(("attach", "cp", "debug", "exec", "logs", "port-forward", "top pod"), "pods"),
+    **dict.fromkeys(("cordon", "drain", "top node", "uncordon"), "nodes"),
+    **dict.fromkeys(("certificate approve", "certificate deny"), "certificatesigningrequests"),
+    "create token": "serviceaccounts",
+}
+#: Commands about entries of the kubeconfig.
+_ENTRIES: Final = {
+    **dict.fromkeys(("delete-context", "get-contexts", "rename-context", "set-context", "use-context"), "contexts"),
+    **dict.fromkeys(("delete-cluster", "set-cluster"), "clusters"),
+    **dict.fromkeys(("delete-user", "set-credentials"), "users"),
+}
+
+
+def answer(
+    words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], make: Callable[[Line], Session]
+) -> tuple[list[tuple[str, str]], bool]:
+    """words: behind the command; the last one is not complete yet. path: the command's name, `rollout`, `status`. Also
+    returns whether the name of a file may follow."""
+    *before, current = words
+    flags = [*flags, *GLOBAL]
+    flag, prefix = _open_flag(flags, before, current)
+    if flag is None and current.startswith("-") and "--" not in before:
+        return [(f"--{each.name}", each.help) for each in flags if f"--{each.name}".startswith(current)], False
+    if flag is not None and flag.name in _FILE_FLAGS:
+        return [], True
+    try:
+        line = parse(flags, before[:-1] if flag and not prefix else before, command="")
+        if not line.flags.is_given("request-timeout"):
+            line.flags.set(next(each for each in GLOBAL if each.name == "request-timeout"), _TIMEOUT)
+        session = make(line)
+        partial = current.removeprefix(prefix)
+        found = _values(session, flag, line) if flag else _words(session, " ".join(path), line, partial)
+        return [(prefix + word, about) for word, about in found if word.startswith(partial)], path in ([], ["cp"])
+    except (ApiError, CommandError, ConfigError, OSError):
+        return [], False
+
+
+def _open_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tuple[Flag | None, str]:
+    """The flag whose value is being typed, and what stands before the value in the same word."""
+    name, equals, _ = current.partition("=")
+    if equals and name.startswith("--"):
+        return next((flag for flag in flags if f"--{flag.name}" == name), None), f"{name}="
+    last = before[-1] if before and "--" not in before else ""
+    names = ((flag, (f"--{flag.name}", f"-{flag.short}")) for flag in flags if not flag.value_is_optional)
+    return next((flag for flag, both in names if last in both and last != "-"), None), ""
+
+
+def _values(session: Session, flag: Flag, line: Line) -> Words:
+    match flag.name:
+        case "namespace" | "namespaces":
+            return _names(session, "namespaces")
+        case "context" | "cluster" | "user":
+            return _entries(session, f"{flag.name}s")
+        case "output":
+            return [(name, "") for name in _FORMATS]
+        case "container" if line.words:
+            pod = line.words[0].removeprefix("pod/").removeprefix("pods/")
+            spec = session.get(Place(session.kind("pods"), session.namespace, pod).path())["spec"]
+            return [(each["name"], each["image"]) for each in [*spec.get("initContainers", []), *spec["containers"]]]
+    return []
+
+
+def _words(session: Session, command: str, line: Line, current: str) -> Words:
+    group, _, name = command.partition(" ")
+    if group == "config" and name in _ENTRIES:
+        return [] if line.words else _entries(session, _ENTRIES[name])
+    if command == "completion":
+        return [] if line.words else [(shell, "") for shell in ("bash", "fish", "zsh")]
+    if command == "explain":
+        return [] if line.words else _kinds(session)
+    if command not in _OBJECTS:
+        return []
+    kind, slash, _ = current.partition("/")
+    if slash:
+        return ((f"{kind}/{word}", about) for word, about in _names(session, kind))
+    if _OBJECTS[command]:
+        return _names(session, _OBJECTS[command])
+    if not line.words:
+        return _kinds(session)
+    return [] if "/" in line.words[0] else _names(session, line.words[0], known=line.words[1:])
+
+
+def _kinds(session: Session) -> Iterator[tuple[str, str]]:
+    for each in session.served:
+        if each.preferred and "get" in each.verbs:
+            yield each.resource.group_resource, each.resource.kind
+
+
+def _names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[tuple[str, str]]:
+    """known: those that the command line has already."""
+    served = session.kind(kind)
+    place = Place(served, session.namespace if served.resource.namespaced else "")
+    for item in session.get(place.path(), accept=_METADATA)["items"] or []:
+        if item["metadata"]["name"] not in known:
+            yield item["metadata"]["name"], ""
+
+
+def _entries(session: Session, section: str) -> Words:
+    return [(name, "") for name in sorted(Kubeconfigs(session).sections[section])]
+
+
+def written(found: Words, *, files: bool) -> str:
+    lines = [f"{word}\t{about}" if about else word for word, about in found]
+    return "\n".join([*lines, ":0" if files else ":4"])

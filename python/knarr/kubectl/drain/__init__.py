@@ -1,0 +1,1 @@
+"""Cordons nodes and evicts their pods."""

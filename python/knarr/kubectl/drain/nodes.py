@@ -1,0 +1,58 @@
+"""The nodes that cordon, uncordon and drain are about."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Line
+from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.resource.builder import Item, fetch
+from knarr.kubectl.session import Object, Place, Session
+
+_SUFFIXES: Final = {"none": "", "client": " (dry run)", "server": " (server dry run)"}
+
+
+def nodes(session: Session, line: Line) -> list[Item]:
+    """By name, or by --selector. Raises CommandError, ApiError."""
+    flags, words = line.flags, line.words
+    if not words and not flags.is_given("selector"):
+        usage = line.command.rpartition(" ")[2]
+        raise line.misused(f"USAGE: {usage} NODE [flags]")
+    if words and flags.selector:
+        raise line.misused("error: cannot specify both a node name and a --selector option")
+    kind = session.kind("nodes")
+    if flags.selector:
+        return fetch(session, Place(kind), flags)
+    found = []
+    for word in words:
+        type_, slash, name = word.rpartition("/")
+        if slash and session.kind(type_) != kind:
+            raise CommandError(f'expected resource of type node, got "{type_}"')
+        found += fetch(session, Place(kind, name=name), flags)
+    return found
+
+
+def say(session: Session, item: Object, operation: str) -> None:
+    """`node/a cordoned`"""
+    name = f"{item['kind'].lower()}/{item['metadata']['name']}"
+    session.say(f"{name} {operation}{_SUFFIXES[dry_run(session.flags)]}")
+
+
+def mark(session: Session, found: list[Item], *, unschedulable: bool) -> None:
+    """Keep new pods away from nodes, or allow them again. An error is printed, and the others have their turn."""
+    verb = "cordon" if unschedulable else "uncordon"
+    how = dry_run(session.flags)
+    for place, node, _ in found:
+        if bool(node["spec"].get("unschedulable")) is unschedulable:
+            say(session, node, f"already {verb}ed")
+            continue
+        try:
+            if how != "client":
+                patch = {"spec": {"unschedulable": unschedulable or None}}
+                session.patch(place.path(), "strategic", patch, {"dryRun": "All"} if how == "server" else {})
+        except ApiError as error:
+            session.warn(f'error: unable to {verb} node "{place.name}": {error.message}')
+            continue
+        say(session, node, f"{verb}ed")

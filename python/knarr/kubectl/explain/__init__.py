@@ -1,0 +1,1 @@
+"""The output of `explain`, from the server's OpenAPI documents."""

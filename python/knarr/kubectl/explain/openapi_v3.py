@@ -1,0 +1,145 @@
+"""Describes a field of a kind, from the server's OpenAPI document.
+
+A schema may refer to others: `$ref` names one in the document, `allOf` has a list of them, and arrays and maps have one
+for their items. Descriptions and fields are collected from all of them. A schema may contain itself, so each function
+remembers the names that it comes from.
+
+Source: kubectl `pkg/explain/v2/templates/plaintext.tmpl`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from knarr.kits.gofmt import plain
+from knarr.kubectl.session import Object
+
+_WIDTH: Final = 80
+_ENUM_MAX: Final = 4  # values that a list of fields shows
+
+
+def find(document: Object, group: str, version: str, kind: str) -> Object | None:
+    """The schema of a kind."""
+    wanted = {"group": group, "version": version, "kind": kind}
+    schemas = document["components"]["schemas"]
+    found = (schemas[name] for name in sorted(schemas))
+    return next((schema for schema in found if wanted in schema.get("x-kubernetes-group-version-kind", ())), None)
+
+
+class Explainer:
+    """recursive: list the fields of fields, without descriptions."""
+
+    def __init__(self, document: Object, *, recursive: bool) -> None:
+        self._document = document
+        self._recursive = recursive
+
+    def text(self, schema: Object, path: Sequence[str], known: frozenset[str] = frozenset()) -> str:
+        """What there is to say about the field at a path. "": there is no such field."""
+        name, resolved = self._resolved(schema)
+        if not path:
+            fields = self._fields(schema, 1)
+            about = _indented(wrapped(self._description(schema) or "<empty>", _WIDTH - 4), 4)
+            return f"DESCRIPTION:\n{about}\n" + (f"FIELDS:\n{fields}" if fields else "")
+        if name in known:
+            return ""
+        field = (resolved.get("properties") or {}).get(path[0])
+        if field is not None:
+            head = f"FIELD: {path[0]} <{self._type(field)}>\n{_values(field)}\n\n" if len(path) == 1 else ""
+            rest = self.text(field, path[1:])
+            return head + rest if rest else ""
+        known |= {name} if name else set()
+        inner = resolved.get("items") or resolved.get("additionalProperties")
+        if isinstance(inner, dict):
+            return self.text(inner, path, known)
+        return next(filter(None, (self.text(part, path, known) for part in resolved.get("allOf") or [])), "")
+
+    def _resolved(self, schema: Object) -> tuple[str, Object]:
+        """The schema that a `$ref` names. The name is "" if there is none."""
+        name = schema.get("$ref") or ""
+        found = self._document
+        for part in filter(None, name.partition("#")[2].split("/")):
+            found = found.get(part) or {}
+        return name, found if name and found else schema
+
+    def _parts(self, resolved: Object) -> Iterator[Object]:
+        yield from resolved.get("allOf") or []
+        for field in ("items", "additionalProperties"):
+            if isinstance(resolved.get(field), dict):
+                yield resolved[field]
+
+    def _description(self, schema: Object) -> str:
+        _, resolved = self._resolved(schema)
+        own = resolved.get("description")
+        return (f"{own}\n" if own else "") + "".join(map(self._description, self._parts(resolved)))
+
+    def _fields(self, schema: Object, level: int, known: frozenset[str] = frozenset()) -> str:
+        name, resolved = self._resolved(schema)
+        if name in known:
+            return ""
+        known |= {name} if name else set()
+        properties = resolved.get("properties") or {}
+        said = ""
+        for field in sorted(properties):
+            said += self._field(field, properties[field], level, required=field in resolved.get("required", ()))
+            if self._recursive:
+                said += self._fields(properties[field], level + 1, known)
+        return said + "".join(self._fields(part, level, known) for part in self._parts(resolved))
+
+    def _field(self, name: str, schema: Object, level: int, *, required: bool) -> str:
+        indent = "  " * level
+        said = f"{indent}{name}\t<{self._type(schema)}>{' -required-' if required else ''}"
+        values = [_value(value) for value in schema.get("enum") or []]
+        if values:
+            said += f"\n{indent}enum: {', '.join(values[:_ENUM_MAX])}{', ....' if len(values) > _ENUM_MAX else ''}"
+        if self._recursive:
+            return f"{said}\n"
+        about = wrapped(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
+        return f"{said}\n{_indented(about, len(indent) + 2)}\n\n"
+
+    def _type(self, schema: Object) -> str:
+        """`string`, `[]Container`, `map[string]string`"""
+        if schema.get("items"):
+            return f"[]{self._type(schema['items'])}"
+        if isinstance(schema.get("additionalProperties"), dict):
+            return f"map[string]{self._type(schema['additionalProperties'])}"
+        parts = schema.get("allOf") or []
+        if len(parts) == 1 and not schema.get("properties"):
+            return self._type(parts[0])
+        name, resolved = self._resolved(schema)
+        kind: str = resolved.get("type") or ""
+        if name and (resolved is schema or kind in ("", "object")):
+            return name.rpartition("/")[2].rpartition(".")[2] or "Object"
+        return "Object" if kind in ("", "object") else kind
+
+
+def _values(schema: Object) -> str:
+    values = schema.get("enum") or []
+    return "ENUM:" + "".join(f"\n    {_value(value)}" for value in values) if values else ""
+
+
+def _value(value: object) -> str:
+    return '""' if value == "" else plain(value)
+
+
+def _indented(text: str, spaces: int) -> str:
+    pad = " " * spaces
+    return pad + text.replace("\n", f"\n{pad}")
+
+
+def wrapped(text: str, width: int) -> str:
+    """Break lines at spaces. A word that is too long gets no line of its own. Source: mitchellh/go-wordwrap."""
+    out, line, spaces, word = "", 0, "", ""
+    for sign in text:
+        if sign == "\n":
+            out += spaces + word if word or line + len(spaces) <= width else ""
+            out, line, spaces, word = out + sign, 0, "", ""
+        elif sign.isspace() and sign != "\xa0":
+            if word:
+                out, line, spaces, word = out + spaces + word, line + len(spaces) + len(word), "", ""
+            spaces += sign
+        else:
+            word += sign
+            if line + len(spaces) + len(word) > width > len(word):
+                out, line, spaces = out + "\n", 0, ""
+    return out + spaces + word if word or line + len(spaces) <= width else out

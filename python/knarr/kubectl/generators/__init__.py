@@ -1,0 +1,1 @@
+"""Builds objects from flags, for `create`, `run`, `expose` and `debug`."""

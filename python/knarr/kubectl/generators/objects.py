@@ -1,0 +1,171 @@
+"""Creates objects that kubectl makes itself: `create deployment`, `run`, `expose` and their like.
+
+The fields of a draft are in the order of Kubernetes' types, and it has the empty fields that kubectl prints with
+`--dry-run=client -o yaml`, such as `status: {}`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Resource
+from knarr.codec import JsonError, Quantity, QuantityError, json_dumps, json_loads
+from knarr.kubectl.apply.patch_schema import schema
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.merging import edited, merged, strategically
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, formatted, printer
+from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query
+from knarr.kubectl.session import Object, Session
+
+SERVICES: Final = Resource("", "v1", "services", "Service")
+
+#: Flags of every generator.
+CREATE: Final = (
+    *PRINT,
+    DRY_RUN,
+    VALIDATE,
+    SAVE_CONFIG,
+    field_manager("kubectl-create"),
+)
+
+
+def name_of(line: Line) -> str:
+    """The one word before a `--`. Raises UsageError."""
+    words = line.before_dash
+    if len(words) != 1:
+        raise line.misused(f"exactly one NAME is required, got {len(words)}")
+    return words[0]
+
+
+def metadata(
+    name: str = "", *, labels: Mapping[str, str] | None = None, annotations: Mapping[str, str] | None = None
+) -> Object:
+    meta: Object = {"name": name} if name else {}
+    for field, values in (("labels", labels), ("annotations", annotations)):
+        if values:
+            meta[field] = {key: values[key] for key in sorted(values)}
+    return meta
+
+
+def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> Object:
+    """A new object. Its namespace is written into it only if the user has given one."""
+    if resource.namespaced and session.flags.namespace:
+        meta = {"name": meta["name"], "namespace": session.flags.namespace} | meta
+    return {"kind": resource.kind, "apiVersion": resource.api_version, "metadata": meta} | fields
+
+
+def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
+    """Send a draft, and print what came of it. failure: how the message begins if the server refuses it. Raises
+    CommandError, or ApiError without `failure`."""
+    show = made_printer(session, done)
+    show(send(session, resource, item, failure))
+
+
+def made_printer(session: Session, done: str) -> Printer:
+    """Like `printer`. The fields in JSON have the order of Kubernetes' types, as in all objects that kubectl makes."""
+    if session.flags.output == "json":
+        return formatted(session, "json", sort=False)
+    return printer(session, done)
+
+
+def send(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
+    """The object as the server has created it; the draft itself with --dry-run=client."""
+    flags = session.flags
+    parameters = query(flags)
+    if flags.save_config:
+        configuration = json_dumps(item).decode() + "\n"
+        item["metadata"].setdefault("annotations", {})[LAST_APPLIED] = configuration
+    if dry_run(flags) == "client":
+        return item
+    try:
+        made: Object = session.ask("POST", resource.path(session.namespace), parameters, item)
+    except ApiError as error:
+        if not failure:
+            raise
+        raise CommandError(f"{failure}{error.message}") from None
+    return made
+
+
+# ---- parts of objects ----
+
+
+def container(name: str, image: str, command: Iterable[str] = (), *, port: int | None = None) -> Object:
+    made: Object = {"name": name, "image": image}
+    if words := list(command):
+        made["command"] = words
+    if port is not None:
+        made["ports"] = [{"containerPort": port}]
+    return made | {"resources": {}}
+
+
+def template(containers: list[Object], *, restart: str = "", labels: Mapping[str, str] | None = None) -> Object:
+    """A pod template."""
+    spec: Object = {"containers": containers}
+    if restart:
+        spec["restartPolicy"] = restart
+    return {"metadata": metadata(labels=labels), "spec": spec}
+
+
+def number_or_name(text: str) -> int | str:
+    """A port or an amount: Kubernetes has a type for both."""
+    return int(text) if re.fullmatch(r"[+-]?\d+", text) else text
+
+
+def pairs(text: str) -> dict[str, str]:
+    """`a=b,c=d`. Raises CommandError."""
+    found = {}
+    for part in text.split(","):
+        key, equals, value = part.partition("=")
+        if not equals or "=" in value:
+            raise CommandError(f"unexpected label spec: {part}")
+        if not key:
+            raise CommandError("unexpected empty label key")
+        found[key] = value
+    return found
+
+
+def amounts(text: str) -> dict[str, str]:
+    """Amounts of resources: `cpu=100m,memory=1Gi`. Raises CommandError."""
+    found = {}
+    for part in text.split(",") if text else ():
+        name, equals, amount = part.partition("=")
+        if not equals or "=" in amount:
+            raise CommandError(f"Invalid argument syntax {part}, expected <resource>=<value>")
+        try:
+            found[name] = str(Quantity(amount))
+        except QuantityError as error:
+            raise CommandError(str(error)) from None
+    return found
+
+
+OVERRIDES: Final = (
+    Flag("overrides", "JSON that changes the new object."),
+    Flag("override-type", "What this JSON is: a merge patch, a strategic merge patch, or a json patch.", "merge"),
+)
+
+
+def overridden(item: Object, flags: Flags) -> Object:
+    """The object with the changes of --overrides. Raises CommandError."""
+    if not flags.overrides:
+        return item
+    try:
+        patch = json_loads(flags.overrides)
+    except JsonError as error:
+        raise CommandError(str(error)) from None
+    made: Object
+    match flags.override_type:
+        case "merge":
+            made = merged(item, patch)
+        case "json":
+            made = edited(item, patch)
+        case "strategic":
+            known = schema(item["apiVersion"], item["kind"])
+            assert known is not None
+            made = strategically(known, item, patch)
+        case other:
+            raise CommandError(f"invalid override type: {other}")
+    return made

@@ -1,0 +1,331 @@
+"""Go's templates, as far as they make sense with JSON: `{{range .items}}{{.metadata.name}} {{end}}`.
+
+parse() reads a template into a tree of nodes, which `Template.text` runs. As in kubectl, all numbers of the data are
+floats, so `{{if eq .spec.replicas 3.0}}` works and `3` does not.
+
+Source: Go's text/template, and cli-runtime `pkg/printers/template.go` for `exists` and `base64decode`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple
+
+from knarr.client.jsonpath import PathError, unquoted
+from knarr.kits.gofmt import quoted
+from knarr.kubectl.gotemplate import nodes
+from knarr.kubectl.gotemplate.functions import FUNCTIONS
+
+_TOKEN: Final = re.compile(
+    r"""(?P<space>\s+)
+    |(?P<string>"(?:\\.|[^"\\\n])*")
+    |(?P<raw>`[^`]*`)
+    |(?P<char>'(?:\\.[^']*|[^'\\\n])')
+    |(?P<number>[+-]?(?:0[xX][0-9a-fA-F_]+|(?:\d[\d_]*\.?\d*|\.\d+)(?:[eE][+-]?\d+)?))
+    |(?P<field>\.[^\W\d]\w*)
+    |(?P<variable>\$\w*)
+    |(?P<word>[^\W\d]\w*)
+    |(?P<sign>:=|[=|(),.])""",
+    re.VERBOSE,
+)
+_CONSTANTS: Final = {"true": True, "false": False, "nil": None}
+_KEYWORDS: Final = ("if", "with", "range", "break", "continue", "define", "template", "block")
+
+
+class TemplateError(ValueError):
+    """The message is Go's, without `template: output:`."""
+
+
+class Token(NamedTuple):
+    kind: str  # as in _TOKEN; text: outside of the braces; end: the closing braces, or the end of the template
+    text: str
+    at: int
+
+
+class Template:
+    """Raises TemplateError."""
+
+    def __init__(self, source: str, *, allow_missing: bool = True) -> None:
+        self.source = source
+        self._allow_missing = allow_missing
+        parser = _Parser(source)
+        self._nodes, _ = parser.body(())
+        self._templates = parser.templates
+
+    def text(self, data: Any) -> str:
+        """Raises TemplateError."""
+        state = nodes.State(self._templates, self._allow_missing, [("$", _floats(data))])
+        try:
+            state.run(self._nodes, state.variables[0][1])
+        except nodes.Failure as error:
+            line = self.source.count("\n", 0, error.at) + 1
+            column = error.at - (self.source.rfind("\n", 0, error.at) + 1)
+            raise TemplateError(f'{line}:{column}: executing "output" at <{error.text}>: {error.why}') from None
+        return "".join(state.out)
+
+
+def _floats(value: Any) -> Any:
+    match value:
+        case dict():
+            return {key: _floats(each) for key, each in value.items()}
+        case list():
+            return [_floats(each) for each in value]
+        case int() if not isinstance(value, bool):
+            return float(value)
+    return value
+
+
+# ---- the parser ----
+
+
+def _tokens(source: str) -> list[Token]:
+    """Raises TemplateError."""
+    found: list[Token] = []
+    at, trim = 0, False
+    while True:
+        start = source.find("{{", at)
+        text = source[at:] if start < 0 else source[at:start]
+        trims_before = start >= 0 and re.match(r"-\s", source[start + 2 : start + 4]) is not None
+        text = text.lstrip() if trim else text
+        text = text.rstrip() if trims_before else text
+        if text:
+            found.append(Token("text", text, at))
+        if start < 0:
+            return [*found, Token("end", "", len(source))]
+        at = start + (3 if trims_before else 2)
+        comment = re.compile(r"\s*/\*.*?\*/(\s-)?\}\}", re.DOTALL).match(source, at)
+        if comment:
+            at, trim = comment.end(), bool(comment[1])
+            continue
+        while not (end := re.compile(r"(\s+-)?\}\}").match(source, at)):
+            token = _TOKEN.match(source, at)
+            if not token:
+                raise _error(source, at, _unreadable(source[at : at + 1]))
+            at = token.end()
+            found.append(Token(token.lastgroup or "", token[0], token.start()))
+        found.append(Token("end", "}}", at))
+        at, trim = end.end(), bool(end[1])
+
+
+def _unreadable(sign: str) -> str:
+    known = {"": "unclosed action", '"': "unterminated quoted string", "`": "unterminated raw quoted string"}
+    return known.get(sign, f"unrecognized character in action: U+{ord(sign or ' '):04X} '{sign}'")
+
+
+def _error(source: str, at: int, why: str) -> TemplateError:
+    return TemplateError(f"{source.count(chr(10), 0, at) + 1}: {why}")
+
+
+class _Parser:
+    def __init__(self, source: str) -> None:
+        self._source = source
+        self._tokens = _tokens(source)
+        self._at = 0
+        self._variables = ["$"]
+        self._loops = 0
+        self.templates: dict[str, Sequence[nodes.Node]] = {}
+
+    def fail(self, why: str) -> TemplateError:
+        return _error(self._source, self._tokens[min(self._at, len(self._tokens) - 1)].at, why)
+
+    # tokens
+
+    def _peek(self, *, spaces: bool = False) -> Token:
+        while not spaces and self._tokens[self._at].kind == "space":
+            self._at += 1
+        return self._tokens[self._at]
+
+    def _next(self) -> Token:
+        token = self._peek()
+        self._at += 1
+        return token
+
+    def _end(self, context: str) -> None:
+        token = self._next()
+        if token.text != "}}":
+            raise self.fail(f"unexpected {_said(token)} in {context}")
+
+    # nodes
+
+    def body(self, ends: Sequence[str]) -> tuple[list[nodes.Node], str]:
+        """Up to one of the words, which is returned, too."""
+        found: list[nodes.Node] = []
+        size = len(self._variables)
+        while True:
+            token = self._next()
+            if token.kind == "text":
+                found.append(nodes.Text(token.text))
+                continue
+            if token.kind == "end" and not token.text:
+                if ends:
+                    raise self.fail("unexpected EOF")
+                return found, ""
+            self._at -= 1
+            word = self._peek().text
+            if word in ("end", "else"):
+                if word not in ends:
+                    raise self.fail(f"unexpected {{{{{word}}}}}")
+                self._at += 1
+                del self._variables[size:]
+                return found, word
+            node = self._node(word)
+            found += [node] if node else []
+
+    def _node(self, word: str) -> nodes.Node | None:
+        token = self._peek()
+        if token.kind != "word" or word not in _KEYWORDS:
+            pipe = self._pipe("command")
+            self._end("command")
+            return nodes.Action(pipe)
+        self._at += 1
+        if word in ("break", "continue"):
+            if not self._loops:
+                raise self.fail(f"{{{{{word}}}}} outside {{{{range}}}}")
+            self._end(word)
+            return nodes.Jump(nodes.Break if word == "break" else nodes.Continue)
+        if word in ("define", "template", "block"):
+            return self._template(word, token)
+        return self._control(word)
+
+    def _control(self, word: str) -> nodes.Node:
+        size = len(self._variables)
+        pipe = self._pipe(word)
+        self._end(word)
+        self._loops += word == "range"
+        body, end = self.body(("end", "else"))
+        self._loops -= word == "range"
+        otherwise: list[nodes.Node] = []
+        if end == "else" and self._peek().text == word and word != "range":  # {{else if .a}}
+            self._at += 1
+            otherwise = [self._control(word)]
+        elif end == "else":
+            self._end("else")
+            otherwise, _ = self.body(("end",))
+            self._end("end")
+        else:
+            self._end("end")
+        del self._variables[size:]
+        if word == "range":
+            return nodes.Range(replace(pipe, declared=()), pipe.declared, body, otherwise)
+        return nodes.Branch(pipe, body, otherwise, word == "with")
+
+    def _template(self, word: str, start: Token) -> nodes.Node | None:
+        token = self._next()
+        if token.kind not in ("string", "raw"):
+            raise self.fail(f"unexpected {_said(token)} in {word} clause")
+        name = self._string(token)
+        pipe = self._pipe(word) if word != "define" and self._peek().text != "}}" else None
+        self._end(f"{word} clause")
+        if word != "template":
+            outer, self._variables = self._variables, ["$"]
+            self.templates[name], _ = self.body(("end",))
+            self._end("end")
+            self._variables = outer
+        return None if word == "define" else nodes.Include(name, pipe, start.at, f"template {quoted(name)}")
+
+    # expressions
+
+    def _pipe(self, context: str) -> nodes.Pipe:
+        start = self._peek()
+        declared, assigns = self._declared(context)
+        commands = [self._call(context)]
+        while self._peek().text == "|":
+            self._at += 1
+            commands.append(self._call(context))
+        end = self._peek().at
+        return nodes.Pipe(commands, declared, assigns, start.at, self._source[start.at : end].strip())
+
+    def _declared(self, context: str) -> tuple[list[str], bool]:
+        """`$x :=`, `$x =`, `$index, $item :=`"""
+        start, names = self._at, list[str]()
+        while self._peek().kind == "variable":
+            names.append(self._next().text)
+            sign = self._peek().text
+            if sign in (":=", "="):
+                self._at += 1
+                if sign == ":=":
+                    self._variables += names
+                elif names[0] not in self._variables:
+                    raise self.fail(f"undefined variable {quoted(names[0])}")
+                return names, sign == "="
+            if sign != "," or context != "range" or len(names) > 1:
+                break
+            self._at += 1
+        self._at = start
+        return [], False
+
+    def _call(self, context: str) -> nodes.Call:
+        start = self._peek()
+        words: list[nodes.Operand | str] = []
+        while self._peek().text not in ("|", ")", "}}"):
+            words.append(self._operand(context))
+        if not words:
+            raise self.fail(f"missing value for {context}")
+        arguments = [nodes.Call(word, (), start.at, word) if isinstance(word, str) else word for word in words[1:]]
+        first = words[0]
+        text = self._source[start.at : self._peek().at].strip()
+        return nodes.Call(first, arguments, first.at if isinstance(first, nodes.Operand) else start.at, text)
+
+    def _operand(self, context: str) -> nodes.Operand | str:
+        """A str is the name of a function."""
+        token = self._next()
+        root: nodes.Operand | None
+        names: list[str] = []
+        if token.kind == "word" and token.text not in _CONSTANTS:
+            if token.text not in FUNCTIONS:
+                raise self.fail(f"function {quoted(token.text)} not defined")
+            return token.text
+        if token.text == "(":
+            root = self._pipe("parenthesized pipeline")
+            if self._next().text != ")":
+                raise self.fail("unclosed left paren")
+        elif token.kind == "variable":
+            if token.text not in self._variables:
+                raise self.fail(f"undefined variable {quoted(token.text)}")
+            root = nodes.Variable(token.text, token.at, token.text)
+        elif token.kind == "field" or token.text == ".":
+            root, names = None, [token.text[1:]] if token.kind == "field" else []
+        else:
+            root = nodes.Constant(self._constant(token, context), token.at, token.text)
+        at = token.at
+        while self._peek(spaces=True).kind == "field":
+            field_ = self._next()
+            at = field_.at if len(names) == (token.kind == "field") else at
+            names.append(field_.text[1:])
+        if root is not None and not names:
+            return root
+        end = self._tokens[self._at].at
+        return nodes.Fields(root, names, at, self._source[token.at : end])
+
+    def _constant(self, token: Token, context: str) -> Any:
+        match token.kind:
+            case "word":
+                return _CONSTANTS[token.text]
+            case "string" | "raw":
+                return self._string(token)
+            case "char":
+                return ord(self._string(token))
+            case "number":
+                text = token.text.replace("_", "")
+                try:
+                    return int(text, 0)
+                except ValueError:
+                    return float(text)
+        raise self.fail(f"unexpected {_said(token)} in {context}")
+
+    def _string(self, token: Token) -> str:
+        if token.kind == "raw":
+            return token.text[1:-1]
+        try:
+            return unquoted(token.text)
+        except PathError:
+            raise self.fail("invalid syntax") from None
+
+
+def _said(token: Token) -> str:
+    return f"<{token.text}>" if token.text else "EOF"
+
+
+__all__ = ["Template", "TemplateError"]

@@ -1,0 +1,283 @@
+"""The parts of a parsed Go template, and what they do.
+
+An Operand has a value, and a Node writes text. `dot` is the value that `.` stands for.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from knarr.kits.gofmt import plain, quoted
+from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError, is_true
+
+
+class Break(Exception):
+    pass
+
+
+class Continue(Exception):
+    pass
+
+
+@dataclass(slots=True)
+class State:
+    """What a running template knows. variables: the innermost last."""
+
+    templates: Mapping[str, Sequence[Node]]
+    allow_missing: bool
+    variables: list[tuple[str, Any]]
+    out: list[str] = field(default_factory=list)
+
+    def run(self, nodes: Sequence[Node], dot: Any) -> None:
+        """Run nodes in a scope of their own."""
+        size = len(self.variables)
+        for node in nodes:
+            node.run(self, dot)
+        del self.variables[size:]
+
+    def store(self, name: str, value: Any, *, assigns: bool) -> None:
+        """assigns: the variable exists already."""
+        if assigns:
+            at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
+            self.variables[at] = (name, value)
+        else:
+            self.variables.append((name, value))
+
+
+class Node(ABC):
+    @abstractmethod
+    def run(self, state: State, dot: Any) -> None: ...
+
+
+class Operand(ABC):
+    """Something with a value. at, text: where it is in the template, for errors."""
+
+    at: int
+    text: str
+
+    @abstractmethod
+    def value(self, state: State, dot: Any) -> Any: ...
+
+    def fail(self, why: str) -> Failure:
+        return Failure(why, self.at, self.text)
+
+
+class Failure(Exception):
+    """An error while the template ran."""
+
+    def __init__(self, why: str, at: int, text: str) -> None:
+        super().__init__(why)
+        self.why, self.at, self.text = why, at, text
+
+
+@dataclass(slots=True)
+class Constant(Operand):
+    constant: Any
+    at: int
+    text: str
+
+    def value(self, state: State, dot: Any) -> Any:
+        return self.constant
+
+
+@dataclass(slots=True)
+class Fields(Operand):
+    """`.a.b`, `$x.a` or `(index .a 0).b`. root None: dot."""
+
+    root: Operand | None
+    names: Sequence[str]
+    at: int
+    text: str
+
+    def value(self, state: State, dot: Any) -> Any:
+        found = dot if self.root is None else self.root.value(state, dot)
+        for name in self.names:
+            if found is MISSING:
+                if not state.allow_missing:
+                    raise self.fail(f"nil data; no entry for key {quoted(name)}")
+            elif found is None:
+                raise self.fail(f"nil pointer evaluating interface {{}}.{name}")
+            elif not isinstance(found, dict):
+                raise self.fail(f"can't evaluate field {name} in type interface {{}}")
+            elif name not in found and not state.allow_missing:
+                raise self.fail(f"map has no entry for key {quoted(name)}")
+            else:
+                found = found.get(name, MISSING)
+        return found
+
+
+@dataclass(slots=True)
+class Variable(Operand):
+    name: str
+    at: int
+    text: str
+
+    def value(self, state: State, dot: Any) -> Any:
+        return next(value for name, value in reversed(state.variables) if name == self.name)
+
+
+@dataclass(slots=True)
+class Call(Operand):
+    """A word and its arguments. A word that is not a function has none."""
+
+    function: Operand | str
+    arguments: Sequence[Operand]
+    at: int
+    text: str
+
+    def value(self, state: State, dot: Any) -> Any:
+        return self.call(state, dot, [])
+
+    def call(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+        """piped: the value of the command before, as the last argument."""
+        if isinstance(self.function, Operand):
+            if self.arguments or piped:
+                raise self.fail(f"can't give argument to non-function {self.function.text}")
+            return self.function.value(state, dot)
+        if self.function in ("and", "or"):
+            return self._first(state, dot, piped)
+        arguments = [argument.value(state, dot) for argument in self.arguments]
+        values = [None if value is MISSING else value for value in [*arguments, *piped]]
+        try:
+            return FUNCTIONS[self.function](*values)
+        except FunctionError as error:
+            raise self.fail(f"error calling {self.function}: {error}") from None
+        except TypeError:
+            raise self.fail(f"wrong number of args for {self.function}: got {len(values)}") from None
+
+    def _first(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+        """The arguments after the one that decides are not looked at."""
+        value: Any = None
+        for argument in self.arguments:
+            value = argument.value(state, dot)
+            if is_true(value) == (self.function == "or"):
+                return value
+        return piped[0] if piped else value
+
+
+@dataclass(slots=True)
+class Pipe(Operand):
+    """`$x := .a | printf "%s"`. declared: the variables. assigns: they exist already."""
+
+    commands: Sequence[Call]
+    declared: Sequence[str]
+    assigns: bool
+    at: int
+    text: str
+
+    def value(self, state: State, dot: Any) -> Any:
+        piped: list[Any] = []
+        for command in self.commands:
+            piped = [command.call(state, dot, piped)]
+        found = MISSING if piped[0] is None else piped[0]
+        for name in self.declared:
+            state.store(name, found, assigns=self.assigns)
+        return found
+
+
+@dataclass(slots=True)
+class Text(Node):
+    text: str
+
+    def run(self, state: State, dot: Any) -> None:
+        state.out.append(self.text)
+
+
+@dataclass(slots=True)
+class Action(Node):
+    pipe: Pipe
+
+    def run(self, state: State, dot: Any) -> None:
+        value = self.pipe.value(state, dot)
+        if not self.pipe.declared:
+            state.out.append("<no value>" if value is MISSING else plain(value))
+
+
+@dataclass(slots=True)
+class Branch(Node):
+    """if and with. moves_dot: the body's dot is the value."""
+
+    pipe: Pipe
+    body: Sequence[Node]
+    otherwise: Sequence[Node]
+    moves_dot: bool
+
+    def run(self, state: State, dot: Any) -> None:
+        size = len(state.variables)
+        value = self.pipe.value(state, dot)
+        if is_true(value):
+            state.run(self.body, value if self.moves_dot else dot)
+        else:
+            state.run(self.otherwise, dot)
+        del state.variables[size:]
+
+
+@dataclass(slots=True)
+class Range(Node):
+    """names: the variables for the item, or for its index and itself."""
+
+    pipe: Pipe
+    names: Sequence[str]
+    body: Sequence[Node]
+    otherwise: Sequence[Node]
+
+    def run(self, state: State, dot: Any) -> None:
+        size = len(state.variables)
+        pairs = self._pairs(self.pipe.value(state, dot))
+        for key, item in pairs:
+            values = [item] if len(self.names) == 1 else [key, item]
+            for name, each in zip(self.names, values, strict=False):
+                state.store(name, each, assigns=self.pipe.assigns)
+            try:
+                state.run(self.body, item)
+            except Continue:
+                pass
+            except Break:
+                break
+            finally:
+                del state.variables[size:]
+        if not pairs:
+            state.run(self.otherwise, dot)
+
+    def _pairs(self, value: Any) -> list[tuple[Any, Any]]:
+        match value:
+            case dict():
+                return [(key, value[key]) for key in sorted(value)]
+            case list():
+                return list(enumerate(value))
+            case int() if not isinstance(value, bool):
+                return [(each, each) for each in range(value)]
+        if value is MISSING:
+            return []
+        raise self.pipe.fail(f"range can't iterate over {plain(value)}")
+
+
+@dataclass(slots=True)
+class Jump(Node):
+    """break and continue."""
+
+    error: type[Exception]
+
+    def run(self, state: State, dot: Any) -> None:
+        raise self.error
+
+
+@dataclass(slots=True)
+class Include(Node):
+    """`{{template "name" .}}`"""
+
+    name: str
+    pipe: Pipe | None
+    at: int
+    text: str
+
+    def run(self, state: State, dot: Any) -> None:
+        if self.name not in state.templates:
+            raise Failure(f"template {quoted(self.name)} not defined", self.at, self.text)
+        value = self.pipe.value(state, dot) if self.pipe else MISSING
+        outer, state.variables = state.variables, [("$", value)]
+        state.run(state.templates[self.name], value)
+        state.variables = outer

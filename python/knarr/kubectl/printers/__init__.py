@@ -1,0 +1,1 @@
+"""How objects are printed: tables, JSON, YAML, templates and custom columns."""

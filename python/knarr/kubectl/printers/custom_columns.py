@@ -1,0 +1,72 @@
+"""`-o custom-columns=NAME:.metadata.name,PHASE:.status.phase`, and the same from a file.
+
+Source: kubectl `pkg/cmd/get/customcolumn.go`.
+"""
+
+from __future__ import annotations
+
+from knarr.client.jsonpath import JsonPath, PathError, relaxed
+from knarr.kits.gofmt import plain
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.printers.output import Printer, items_of
+from knarr.kubectl.printers.tabwriter import Table, visible
+from knarr.kubectl.session import Object, Session
+
+
+def columns(session: Session, output: str) -> Printer:
+    """output: the whole argument of -o. The result prints an object, or a List. Raises CommandError."""
+    name, _, argument = output.partition("=")
+    argument = argument or session.flags.template
+    if not argument:
+        raise CommandError("custom-columns format specified but no custom columns given")
+    pairs = _from_file(session, argument) if name == "custom-columns-file" else _from_words(argument)
+    try:
+        paths = [JsonPath(relaxed(path)) for _, path in pairs]
+    except PathError as error:
+        raise CommandError(str(error)) from None
+    table = Table()
+    heads = [] if session.flags.no_headers and name == "custom-columns" else [[head for head, _ in pairs]]
+
+    def show(item: Object) -> None:
+        rows = [[_cell(path, each) for path in paths] for each in items_of(item)]
+        session.say(table.lines(heads + rows), end="")
+        heads.clear()
+
+    return show
+
+
+def _from_words(text: str) -> list[tuple[str, str]]:
+    pairs = []
+    for part in text.split(","):
+        head, colon, path = part.partition(":")
+        if not colon or ":" in path:
+            raise CommandError(f"unexpected custom-columns spec: {part}, expected <header>:<json-path-expr>")
+        pairs.append((head, path))
+    return pairs
+
+
+def _from_file(session: Session, name: str) -> list[tuple[str, str]]:
+    """Names in the first line, paths in the second."""
+    try:
+        lines = session.read_file(name).decode().splitlines()
+    except OSError as error:
+        raise CommandError(f"error reading template {name}, open {name}: {(error.strerror or '').lower()}\n") from None
+    if len(lines) < 2:
+        missing = "spec" if lines else "header"
+        raise CommandError(
+            f"invalid template, missing {missing} line. Expected format is one line of space separated headers, "
+            "one line of space separated column specs."
+        )
+    heads, paths = lines[0].split(), lines[1].split()
+    if len(heads) != len(paths):
+        raise CommandError(f"number of headers ({len(heads)}) and field specifications ({len(paths)}) don't match")
+    return list(zip(heads, paths, strict=True))
+
+
+def _cell(path: JsonPath, item: Object) -> str:
+    try:
+        found = path.find(item)
+    except PathError as error:
+        raise CommandError(str(error)) from None
+    cells = [visible(plain(value)) for values in found for value in values]
+    return ",".join(([] if found and found[0] else ["<none>"]) + cells)

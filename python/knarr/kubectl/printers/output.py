@@ -1,0 +1,137 @@
+"""How a command prints an object: `-o name`, json, yaml, jsonpath=..., go-template=....
+
+Source: cli-runtime `pkg/genericclioptions/print_flags.go`.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from functools import cache
+from typing import Final
+
+from knarr.codec import json_dumps, yaml_dump
+from knarr.kits.gofmt import ordered
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Flags
+from knarr.kubectl.session import Object, Session
+
+PRINT: Final = (
+    Flag("output", "The output format: json, yaml, name, jsonpath=..., go-template=....", short="o"),
+    Flag("template", "The template of -o go-template, or the file with it of -o go-template-file."),
+    Flag("allow-missing-template-keys", "Ignore fields of a template that the object lacks.", default=True),
+    Flag("show-managed-fields", "Keep managedFields in JSON and YAML.", default=False),
+)
+_BARE: Final = "unchanged"  # `--dry-run` without a value
+DRY_RUN: Final = Flag("dry-run", "none, client (only print), or server (send, but store nothing).", "none", bare=_BARE)
+
+TEMPLATES: Final = ("go-template", "go-template-file", "template", "templatefile")
+JSONPATHS: Final = ("jsonpath", "jsonpath-as-json", "jsonpath-file")
+_FORMATS: Final = (*TEMPLATES[:2], "json", *JSONPATHS, "name", *TEMPLATES[2:], "yaml")
+
+Printer = Callable[[Object], None]
+
+
+def dry_run(flags: Flags) -> str:
+    """none, client or server. Raises CommandError."""
+    text: str = flags.dry_run
+    if text in ("none", "client", "server"):
+        return text
+    if text in (_BARE, "true", "false"):
+        meant = "none" if text == "false" else "client"
+        _deprecate("--dry-run" if text == _BARE else f"--dry-run={text}", f"--dry-run={meant}")
+        return meant
+    raise CommandError(f'Invalid dry-run value ({text}). Must be "none", "server", or "client".')
+
+
+@cache
+def _deprecate(flag: str, instead: str) -> None:
+    """Warn once."""
+    print(f"Warning: {flag} is deprecated and can be replaced with {instead}.", file=sys.stderr)
+
+
+def printer(session: Session, operation: str) -> Printer:
+    """For a command that changes objects. operation: what is said without -o: `pod/web created`."""
+    flags = session.flags
+    how = dry_run(flags) if "dry-run" in flags else "none"
+    if how != "none":
+        operation += " (dry run)" if how == "client" else " (server dry run)"
+    if flags.output in ("", "name"):
+        if flags.template:
+            return formatted(session, "go-template")
+        said = "" if flags.output else f" {operation}"
+        return lambda item: session.say(name_of(item) + said)
+    return formatted(session, flags.output)
+
+
+def formatted(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
+    """For every other format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
+    CommandError."""
+    name, _, argument = output.partition("=")
+    if name not in allowed:
+        formats = ",".join(sorted(allowed))
+        raise CommandError(
+            f'unable to match a printer suitable for the output format "{output}", allowed formats are: {formats}'
+        )
+    if name == "name":
+        return lambda item: session.say("".join(f"{name_of(each)}\n" for each in items_of(item)), end="")
+    if name in ("json", "yaml"):
+        return _encoder(session, name, sort=sort)
+    from knarr.kubectl.printers import templates
+
+    template = templates.compile_(session, name, argument or session.flags.template)
+    return lambda item: session.say(template(item), end="")
+
+
+def _encoder(session: Session, name: str, *, sort: bool) -> Printer:
+    count = 0
+
+    def show(item: Object) -> None:
+        nonlocal count
+        count += 1
+        session.say("---\n" if count > 1 and name == "yaml" else "", end="")
+        session.say(encoded(shown(item, session.flags), name, sort=sort), end="")
+
+    return show
+
+
+def items_of(item: Object) -> list[Object]:
+    """The items of a List, or the object itself."""
+    items = item.get("items")
+    return items if isinstance(items, list) else [item]
+
+
+def encoded(item: Object, output: str, *, sort: bool = True) -> str:
+    """As JSON or YAML."""
+    if output == "yaml":
+        return yaml_dump(item)
+    return json_dumps(ordered(item) if sort else _kind_first(item), indent=4).decode() + "\n"
+
+
+def _kind_first(item: Object) -> Object:
+    """As the objects that kubectl knows itself begin."""
+    if isinstance(item.get("items"), list):
+        item = item | {"items": [_kind_first(each) for each in item["items"]]}
+    return {key: item[key] for key in ("kind", "apiVersion") if key in item} | item
+
+
+def shown(item: Object, flags: Flags) -> Object:
+    """Without managedFields, unless the user wants to see them."""
+    if flags.show_managed_fields:
+        return item
+    if "items" in item:
+        return item | {"items": [shown(each, flags) for each in item["items"]]}
+    meta = {key: value for key, value in (item.get("metadata") or {}).items() if key != "managedFields"}
+    return item | {"metadata": meta} if "metadata" in item else item
+
+
+def name_of(item: Object) -> str:
+    """`pod/web`, `deployment.apps/web`"""
+    group = item.get("apiVersion", "").rpartition("/")[0]
+    kind = item.get("kind", "").lower()
+    return f"{kind}.{group}/{_name(item)}" if group else f"{kind}/{_name(item)}"
+
+
+def _name(item: Object) -> str:
+    name: str = (item.get("metadata") or {}).get("name") or "<unknown>"
+    return name

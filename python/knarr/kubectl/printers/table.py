@@ -1,0 +1,63 @@
+"""Prints the tables that the server makes of objects.
+
+Source: cli-runtime `pkg/printers/tableprinter.go`.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from knarr.kits.gofmt import plain
+from knarr.kubectl.printers.tabwriter import Table, visible
+from knarr.kubectl.session import Object, Place, Session
+
+
+class Rows:
+    """Tables for objects of one kind. with_kind: print `pod/web` instead of `web`."""
+
+    def __init__(self, session: Session, place: Place, *, with_kind: bool) -> None:
+        self._flags = session.flags
+        resource = place.served.resource
+        self._prefix = ".".join(filter(None, (resource.kind.lower(), resource.group))) + "/" if with_kind else ""
+        self._with_namespace = self._flags.all_namespaces and resource.namespaced
+        self._table = Table()
+        self._columns: list[Object] = []
+        self._headed = False
+
+    def text(self, table: Object, event: str = "") -> str:
+        """The lines of a table. Later tables may lack the columns; they are those of the first."""
+        flags = self._flags
+        self._columns = table.get("columnDefinitions") or self._columns
+        wanted = [at for at, column in enumerate(self._columns) if flags.output == "wide" or not column.get("priority")]
+        rows = [self._row(row, wanted, event) for row in table.get("rows") or []]
+        if rows and not self._headed and not flags.no_headers:
+            head = [self._columns[at]["name"].upper() for at in wanted]
+            head[:0] = ["NAMESPACE"] if self._with_namespace else []
+            head[:0] = ["EVENT"] if event else []
+            head += [label.rpartition("/")[2].upper() for label in flags.label_columns]
+            rows.insert(0, head + (["LABELS"] if flags.show_labels else []))
+        self._headed = self._headed or bool(rows)
+        return self._table.lines(rows)
+
+    def _row(self, row: Object, wanted: list[int], event: str) -> list[str]:
+        meta = (row.get("object") or {}).get("metadata") or {}
+        cells = [_cell(row["cells"][at]) for at in wanted if at < len(row["cells"])]
+        if self._prefix:
+            name = next((at for at, column in enumerate(wanted) if self._columns[column].get("format") == "name"), None)
+            if name is not None:
+                cells[name] = self._prefix + cells[name]
+        cells[:0] = [meta.get("namespace", "")] if self._with_namespace else []
+        cells[:0] = [event.ljust(8)] if event else []
+        labels = meta.get("labels") or {}
+        cells += [labels.get(label, "") for label in self._flags.label_columns]
+        if self._flags.show_labels:
+            cells.append(",".join(f"{key}={labels[key]}" for key in sorted(labels)) or "<none>")
+        return cells
+
+
+def _cell(value: Any) -> str:
+    """The first line of a text."""
+    if not isinstance(value, str):
+        return "" if value is None else plain(value)
+    first, *more = value.replace("\f", "\n").replace("\r", "\n").split("\n", 1)
+    return visible(first) + ("..." if more else "")

@@ -1,0 +1,80 @@
+"""The formats of `-o` with a template: jsonpath=..., go-template=..., and their variants that read it from a file.
+
+Source: cli-runtime `pkg/genericclioptions/jsonpath_flags.go`, `template_flags.go`, and `pkg/printers`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Final
+
+from knarr.kits.gofmt import plain, quoted, source
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.session import Object, Session
+
+_FROM_FILE: Final = ("jsonpath-file", "go-template-file", "templatefile")
+
+Template = Callable[[Object], str]
+
+
+def compile_(session: Session, name: str, argument: str) -> Template:
+    """name: the format, such as `jsonpath`. argument: the template, or the name of its file. The result turns an object
+    into text. Raises CommandError."""
+    if not argument:
+        raise CommandError("template format specified but no template given")
+    if name in _FROM_FILE:
+        try:
+            argument = session.read_file(argument).decode()
+        except OSError as error:
+            why = f"open {argument}: {(error.strerror or '').lower()}"
+            raise CommandError(f"error reading --template {argument}, {why}") from None
+    allow_missing: bool = session.flags.allow_missing_template_keys
+    if name.startswith("jsonpath"):
+        return _jsonpath(argument, allow_missing, as_json=name == "jsonpath-as-json")
+    return _go_template(session, argument, allow_missing)
+
+
+def _jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
+    from knarr.client.jsonpath import JsonPath, PathError
+
+    try:
+        path = JsonPath(template, allow_missing=allow_missing)
+    except PathError as error:
+        raise CommandError(f"error parsing jsonpath {template}, {error}") from None
+
+    def show(item: Object) -> str:
+        try:
+            return path.json(item) if as_json else path.text(item)
+        except PathError as error:
+            raise CommandError(
+                f"error executing jsonpath {quoted(template)}: Error executing template: {error}. "
+                f"Printing more information for debugging the template:\n\ttemplate was:\n\t\t{template}\n"
+                f"\tobject given to jsonpath engine was:\n\t\t{source(item)}\n\n\n"
+            ) from None
+
+    return show
+
+
+def _go_template(session: Session, template: str, allow_missing: bool) -> Template:
+    from knarr.kubectl.gotemplate import Template, TemplateError
+
+    try:
+        compiled = Template(template, allow_missing=allow_missing)
+    except TemplateError as error:
+        raise CommandError(f"error parsing template {template}, template: output:{error}") from None
+
+    def show(item: Object) -> str:
+        try:
+            return compiled.text(item)
+        except TemplateError as error:
+            said = f"template: output:{error}"
+            data = json.dumps(item, separators=(",", ":"), sort_keys=True, ensure_ascii=False)
+            session.say(
+                f"Error executing template: {said}. Printing more information for debugging the template:\n"
+                f"\ttemplate was:\n\t\t{template}\n\traw data was:\n\t\t{data}\n"
+                f"\tobject given to template engine was:\n\t\t{plain(item)}\n"
+            )
+            raise CommandError(f"error executing template {quoted(template)}: {said}") from None
+
+    return show

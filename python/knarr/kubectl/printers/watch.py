@@ -1,0 +1,97 @@
+"""`get --watch`: prints objects, and then every change.
+
+Source: kubectl `pkg/cmd/get/get.go`, watch.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Iterator, Sequence
+
+from knarr.client.errors import NotFound
+from knarr.codec import json_dumps
+from knarr.kits.gofmt import ordered
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flags
+from knarr.kubectl.printers.output import items_of
+from knarr.kubectl.printers.table import Rows
+from knarr.kubectl.resource.builder import pages, selectors
+from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
+
+#: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
+Show = Callable[[Object, str], None]
+
+
+def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Callable[[Object], None] | None) -> None:
+    """Runs until the server ends the watch. printer: for objects; None: print tables."""
+    if flags.sort_by:
+        ignored = "--watch-only requested, --sort-by will be ignored"
+        if flags.watch:
+            ignored = "--watch requested, --sort-by will be ignored for watch events received"
+        session.warn(f"warning: {ignored}")
+    if len({target.served for target in targets}) > 1:
+        raise CommandError("you may only specify a single resource type")
+    accept = TABLE if printer is None else JSON
+    try:
+        found = [(target, page) for target in targets for page in _current(session, target, accept)]
+    except NotFound:
+        if flags.ignore_not_found:
+            return
+        raise
+    show = _events(session, printer) if printer else _tables(session, targets[0])
+    event = "ADDED" if flags.output_watch_events else ""
+    for _, page in found:
+        if printer is None:
+            show(page | {"rows": []} if flags.watch_only else page, event)
+        elif not flags.watch_only:
+            for item in items_of(page):
+                show(item, event)
+    sys.stdout.flush()
+    if len(targets) > 1:
+        raise CommandError(
+            "watch is only supported on individual resources and resource collections - "
+            f"{len(found)} resources were found"
+        )
+    target, last = found[-1]
+    for at, (kind, item) in enumerate(_changes(session, target, last, accept)):
+        if target.name and not at:  # the watch of one object begins with its current state
+            if printer is None:
+                show(item | {"rows": []}, "")
+            continue
+        show(item, kind if flags.output_watch_events else "")
+        sys.stdout.flush()
+
+
+def _current(session: Session, target: Place, accept: str) -> Iterator[Object]:
+    if target.name:
+        yield session.get(target.path(), accept=accept)
+    else:
+        yield from pages(session, target, session.flags, accept=accept)
+
+
+def _changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
+    """last: the list that the changes follow."""
+    query = selectors(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
+    if target.name:
+        query = {"resourceVersion": "0", "fieldSelector": f"metadata.name={target.name}"}
+    return session.changes(Place(target.served, target.namespace).path(), query, accept=accept)
+
+
+def _tables(session: Session, target: Place) -> Show:
+    rows = Rows(session, target, with_kind=session.flags.show_kind)
+    return lambda table, event: session.say(rows.text(table, event), end="")
+
+
+def _events(session: Session, printer: Callable[[Object], None]) -> Show:
+    """An event in JSON takes one line; other formats print it like an object."""
+    output = session.flags.output
+
+    def show(item: Object, event: str) -> None:
+        if not event or output == "name":
+            printer(item)
+        elif output == "json":
+            session.say(json_dumps({"type": event, "object": ordered(item)}).decode())
+        else:
+            printer({"type": event, "object": item})
+
+    return show

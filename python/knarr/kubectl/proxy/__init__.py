@@ -1,0 +1,1 @@
+"""The local server of `proxy`, and its connections to the API server."""

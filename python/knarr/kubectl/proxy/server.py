@@ -1,0 +1,256 @@
+"""The server behind `proxy`: passes requests to the API server, with the credentials of the kubeconfig.
+
+Each request gets a connection of its own, which ends with the response. So requests and responses need not be
+understood beyond their heads, and watches and upgraded connections (port-forward, exec) are copied like all others.
+
+Because everyone who reaches the server has the user's rights, a request must pass the filter first. Browsers are kept
+out by their Host header: a page cannot pretend to be from localhost.
+
+Source: kubectl `pkg/proxy/proxy_server.go`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass
+from html import escape
+from http import HTTPStatus
+from mimetypes import guess_type
+from pathlib import Path
+from posixpath import normpath
+from typing import Final
+from urllib.parse import quote, unquote
+
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.proxy.upstream import Upstream
+
+Patterns = tuple[re.Pattern[str], ...]
+
+_HEAD_BYTES_MAX: Final = 1 << 20  # as much as Go's server reads
+_CHUNK_BYTES: Final = 1 << 16
+#: Headers that concern one connection only, and those that are written anew.
+_DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """Regular expressions. A request is accepted if its path and host match one of theirs, and it is not rejected."""
+
+    accept_paths: Patterns
+    accept_hosts: Patterns
+    reject_paths: Patterns
+    reject_methods: Patterns
+
+    def accepts(self, method: str, path: str, host: str) -> bool:
+        if _matches(self.reject_paths, path) or _matches(self.reject_methods, method):
+            return False
+        return _matches(self.accept_paths, path) and _matches(self.accept_hosts, host)
+
+
+def patterns(text: str) -> Patterns:
+    """Regular expressions, separated by commas. Raises CommandError."""
+    try:
+        return tuple(re.compile(each) for each in text.split(",")) if text else ()
+    except re.error as error:
+        raise CommandError(f"{error.pattern!r} is no regular expression: {error}") from None
+
+
+def _matches(patterns: Patterns, text: str) -> bool:
+    return any(pattern.search(text) for pattern in patterns)
+
+
+@dataclass(frozen=True, slots=True)
+class Head:
+    """The first lines of a request or a response. first: three words: method, target, version; or version, code,
+    reason."""
+
+    first: tuple[str, str, str]
+    headers: tuple[tuple[str, str], ...]
+
+    def get(self, name: str) -> str:
+        return next((value for key, value in self.headers if key.lower() == name), "")
+
+    def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
+        """The text. These headers replace others with the same name, and those that concern one connection."""
+        own = list(headers)
+        dropped = _DROPPED | {name.lower() for name, _ in own}
+        kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
+        lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
+        return "\r\n".join([*lines, "", ""]).encode("latin-1")
+
+
+async def _read_head(reader: asyncio.StreamReader) -> Head:
+    """Raises ValueError for what is not HTTP, and IncompleteReadError at the end of the connection."""
+    lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+    first = [*lines[0].split(" ", 2), ""]  # a response may lack the reason
+    pairs = [line.partition(":") for line in lines[1:] if line]
+    if len(first) < 3 or not all(name and colon and name == name.strip() for name, colon, _ in pairs):
+        raise ValueError("not HTTP")
+    return Head((first[0], first[1], first[2]), tuple((name, value.strip()) for name, _, value in pairs))
+
+
+class Server:
+    """api_prefix, static_prefix: begin and end with a slash. filter: None accepts everything."""
+
+    def __init__(
+        self,
+        upstream: Upstream,
+        filter: Filter | None,
+        *,
+        api_prefix: str,
+        server_path: str,
+        files: Path | None,
+        static_prefix: str,
+    ) -> None:
+        self._upstream, self._filter = upstream, filter
+        self._api_prefix, self._server_path = api_prefix, server_path
+        self._files, self._static_prefix = files, static_prefix
+
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Handle one connection."""
+        # the client has gone, or this server stops; asyncio would log both
+        with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
+            try:
+                await self._answer(await _read_head(reader), reader, writer)
+            except (ValueError, asyncio.LimitOverrunError):
+                _say(writer, HTTPStatus.BAD_REQUEST)
+            await writer.drain()
+        writer.close()
+
+    async def _answer(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        method, target, _ = head.first
+        path, mark, query = target.partition("?")
+        path = unquote(path)
+        if not path.startswith("/"):
+            return _say(writer, HTTPStatus.BAD_REQUEST)
+        clean = normpath(f"/{path.lstrip('/')}")
+        clean += "/" if path.endswith("/") and clean != "/" else ""
+        if clean != path:  # or `/x/../api` would pass the filter as something else
+            return _say(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", quote(clean))])
+        if self._files is not None and path.startswith(self._static_prefix):
+            return _send_file(writer, method, self._files, path.removeprefix(self._static_prefix))
+        if not path.startswith(self._api_prefix):
+            return _say(writer, HTTPStatus.NOT_FOUND)
+        if not self._api_prefix.startswith("/api"):
+            path = f"/{path.removeprefix(self._api_prefix)}"
+        host = re.sub(r":\d*$", "", head.get("host"))
+        if self._filter is not None and not self._filter.accepts(method, path, host):
+            return _say(writer, HTTPStatus.FORBIDDEN)
+        target = quote(self._server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
+        try:
+            await self._forward(Head((method, target, "HTTP/1.1"), head.headers), reader, writer)
+        except (OSError, EOFError, ValueError, CommandError) as error:
+            _say(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
+
+    async def _forward(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        from_server, to_server, identity = await self._upstream.open()
+        tasks: list[asyncio.Task[None]] = []
+        try:
+            upgrade = "upgrade" in head.get("connection").lower()
+            if head.get("authorization"):
+                identity = [header for header in identity if header[0] != "Authorization"]
+            connection = "Upgrade, close" if upgrade else "close"
+            own = [("Host", self._upstream.host), ("Connection", connection), *identity]
+            to_server.write(head.with_headers(own))
+            sending = asyncio.create_task(_send_body(head, reader, to_server))
+            tasks.append(sending)
+            answer = await _read_head(from_server)
+            while answer.first[1] == "100":
+                writer.write(answer.with_headers(()))
+                answer = await _read_head(from_server)
+            switched = answer.first[1] == "101"
+            writer.write(answer.with_headers([("Connection", "Upgrade" if switched else "close")]))
+
+            async def follow_client() -> None:
+                """After an upgrade, it may send anything. Otherwise only its end matters: nobody reads a watch then."""
+                await sending
+                await _copy(reader, to_server if switched else None)
+
+            ends = [asyncio.create_task(_copy(from_server, writer)), asyncio.create_task(follow_client())]
+            tasks += ends
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            to_server.close()
+
+
+async def _send_body(head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Exactly the body: what follows it would be a second request, which the filter has not seen."""
+    with suppress(OSError, ValueError, asyncio.IncompleteReadError):  # the server answers, or closes the connection
+        if "chunked" not in head.get("transfer-encoding").lower():
+            return await _copy(reader, writer, int(head.get("content-length") or 0))
+        size = 1
+        while size:
+            line = await reader.readuntil(b"\n")
+            size = int(line.partition(b";")[0], 16)
+            writer.write(line)
+            if size:
+                await _copy(reader, writer, size + 2)
+        while line.strip():  # trailers, up to an empty line
+            line = await reader.readuntil(b"\n")
+            writer.write(line)
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter | None, size: int | None = None) -> None:
+    """Copy `size` bytes, or everything up to the end. writer None: to nowhere."""
+    with suppress(OSError):
+        while size is None or size > 0:
+            data = await reader.read(_CHUNK_BYTES if size is None else min(size, _CHUNK_BYTES))
+            if not data:
+                return
+            if writer is not None:
+                writer.write(data)
+                await writer.drain()
+            size = None if size is None else size - len(data)
+
+
+# ---- own responses ----
+
+
+def _say(
+    writer: asyncio.StreamWriter,
+    status: HTTPStatus,
+    headers: Iterable[tuple[str, str]] = (),
+    body: bytes | None = None,
+    *,
+    send_body: bool = True,
+) -> None:
+    """Send a response. body None: what the status means."""
+    if body is None:
+        text = "404 page not found" if status is HTTPStatus.NOT_FOUND else status.phrase
+        body, headers = f"{text}\n".encode(), [*headers, ("Content-Type", "text/plain; charset=utf-8")]
+    headers = [*headers, ("Content-Length", str(len(body))), ("Connection", "close")]
+    head = Head(("HTTP/1.1", str(status.value), status.phrase), ())
+    writer.write(head.with_headers(headers) + (body if send_body else b""))
+
+
+def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: str) -> None:
+    """A file, the index.html of a folder, or the list of its files."""
+    found = folder / name
+    if found.is_dir() and name and not name.endswith("/"):
+        return _say(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", f"{quote(found.name)}/")])
+    if found.is_dir() and (found / "index.html").is_file():
+        found /= "index.html"
+    if found.is_dir():
+        kind = "text/html"
+        names = sorted(f"{each.name}/" if each.is_dir() else each.name for each in found.iterdir())
+        links = "".join(f'<a href="{quote(each)}">{escape(each)}</a>\n' for each in names)
+        body = f"<!doctype html>\n<pre>\n{links}</pre>\n".encode()
+    elif found.is_file():
+        kind, body = guess_type(found.name)[0] or "application/octet-stream", found.read_bytes()
+    else:
+        return _say(writer, HTTPStatus.NOT_FOUND)
+    kind += "; charset=utf-8" if kind.startswith("text/") else ""
+    _say(writer, HTTPStatus.OK, [("Content-Type", kind)], body, send_body=method != "HEAD")
+
+
+async def run(server: Server, address: str, port: int, started: Callable[[str], None]) -> None:
+    """Serve until cancelled. port 0: any free one. started: gets `127.0.0.1:8001`. Raises OSError."""
+    listener = await asyncio.start_server(server.serve, address, port, limit=_HEAD_BYTES_MAX)
+    host, bound = listener.sockets[0].getsockname()[:2]
+    started(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
+    await listener.serve_forever()

@@ -1,0 +1,1 @@
+"""Connections to containers, for `exec`, `attach`, `cp` and `port-forward`."""

@@ -1,0 +1,77 @@
+"""`run` with a session: waits for the new pod, connects to it, and ends with its exit code."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from knarr.client.errors import NotFound
+from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.remote.streams import attach_or_log
+from knarr.kubectl.resource.delete import How, remove
+from knarr.kubectl.resource.watch import states
+from knarr.kubectl.session import Object, Place, Session
+from knarr.kubectl.workloads.pods import default_container
+
+_ENDED = ("Succeeded", "Failed")
+
+
+def run_attached(session: Session, pod: Object, *, with_service: bool) -> None:
+    """pod: that was just created. with_service: a service of the same name was created, too. Raises Exit with the code
+    of the container if it fails, CommandError, ApiError."""
+    namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
+    place = Place(session.kind("pods"), namespace, name)
+    try:
+        _run(session, place)
+    finally:
+        if session.flags.rm:
+            _delete(session, place)
+            if with_service:
+                _delete(session, Place(session.kind("services"), namespace, name))
+
+
+def _run(session: Session, place: Place) -> None:
+    flags = session.flags
+    pod = _until(session, place, _can_attach)
+    container = default_container(pod, None if flags.quiet else session.warn)
+    attach_or_log(session, place, container, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
+    if flags.leave_stdin_open or flags.restart not in ("Never", "OnFailure"):
+        return
+    ends = ("Succeeded",) if flags.restart == "OnFailure" else _ENDED
+    pod = _until(session, place, lambda found: found["status"].get("phase") in ends)
+    if pod["status"]["phase"] == "Failed":
+        _fail(session, place, pod)
+
+
+def _can_attach(pod: Object) -> bool:
+    """Ready, or already at its end."""
+    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions") or ()}
+    phase = pod["status"].get("phase")
+    return phase in _ENDED or (phase == "Running" and conditions.get("Ready") == "True")
+
+
+def _until(session: Session, place: Place, test: Callable[[Object], bool]) -> Object:
+    for pod in states(session, place, session.flags.pod_running_timeout):
+        if pod is None:
+            raise CommandError(f'pods "{place.name}" not found')
+        if test(pod):
+            return pod
+    raise CommandError("timed out waiting for the condition")
+
+
+def _fail(session: Session, place: Place, pod: Object) -> None:
+    where = f"pod {place.namespace}/{place.name}"
+    statuses = pod["status"].get("containerStatuses") or [{}]
+    ended = (statuses[0].get("state") or {}).get("terminated") or {}
+    if not ended.get("exitCode"):
+        raise CommandError(f"{where} failed with unknown exit code")
+    session.warn(f"{where} terminated ({ended.get('reason', '')})\n{ended.get('message', '')}".rstrip("\n"))
+    raise Exit(ended["exitCode"])
+
+
+def _delete(session: Session, place: Place) -> None:
+    try:
+        remove(session, place, How())
+    except NotFound:
+        return
+    if not session.flags.quiet:
+        session.say(f'{str(place).partition("/")[0]} "{place.name}" deleted')

@@ -1,0 +1,261 @@
+"""Sessions with a command in a container, with the user's own streams and terminal.
+
+    main thread     what the command prints  -->  standard output, standard error; at last its exit code
+    second thread   standard input, the size of the window  -->  the command
+
+Both threads block, so no event loop is needed. The second one waits for standard input and for a pipe at the same time.
+Through the pipe it learns that the size of the window has changed, or that the command has ended.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, Final, TextIO
+
+from knarr.client.errors import ApiError
+from knarr.client.wire import each, finish
+from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.flags import Flag
+from knarr.kubectl.session import Place, Session
+from knarr.kubectl.workloads.pods import container_named, default_container
+from knarr.sdk.streams import STDERR, STDOUT, CommandFailed, open_session
+
+if TYPE_CHECKING:
+    from types import FrameType
+
+    from knarr.sdk.streams import Session as Remote
+
+STDIN: Final = Flag("stdin", "Pass standard input to the container.", default=False, short="i")
+TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the container.", default=False, short="t")
+QUIET: Final = Flag("quiet", "Only print what the container prints.", default=False, short="q")
+
+_READ_BYTES: Final = 32 << 10
+_END: Final = 0  # in the pipe of `_Input`; other bytes are numbers of signals, which begin at 1
+_STOP_SECONDS: Final = 1.0
+
+
+# ---- commands ----
+
+
+def execute(
+    session: Session, place: Place, container: str, command: Sequence[str], *, stdin: bool, tty: bool, quiet: bool
+) -> None:
+    """Run a command in a container until it ends. Raises Exit if it fails, CommandError, ApiError."""
+    tty = stdin and tty and _has_terminal(session, quiet)
+    _talk(session, place, container, command, stdin=stdin, tty=tty)
+
+
+def attach(
+    session: Session,
+    place: Place,
+    container: str = "",
+    *,
+    stdin: bool = False,
+    tty: bool = False,
+    quiet: bool = False,
+) -> None:
+    """Connect to the process that runs in a container until it ends. place: of the pod. container "": the pod's
+    default. Raises CommandError, ApiError."""
+    pod = session.get(place.path())
+    if pod["status"].get("phase") in ("Succeeded", "Failed"):
+        phase = pod["status"]["phase"]
+        raise CommandError(f"cannot attach a container in a completed pod; current phase is {phase}")
+    container = container or default_container(pod, None if quiet else session.warn)
+    found = container_named(pod, container)
+    if found is None:
+        raise CommandError(f"cannot attach to the container: container {container} not found in pod {place.name}")
+    if tty and not found.get("tty") and not quiet:
+        session.warn(f"error: Unable to use a TTY - container {container} did not allocate one")
+    tty = bool(stdin and found.get("tty") and _has_terminal(session, quiet))
+    if not quiet:
+        session.warn(
+            "All commands and output from this session will be recorded in container logs, including credentials and "
+            "sensitive information passed through the command prompt.\n"
+            "If you don't see a command prompt, try pressing enter."
+        )
+    _talk(session, place, container, None, stdin=stdin, tty=tty)
+    if tty and not quiet and pod["spec"].get("restartPolicy") == "Always":
+        again = f"'{session.program} attach {place.name} -c {container} -i -t'"
+        if found in (pod["spec"].get("ephemeralContainers") or []):
+            said = f"the ephemeral container will not be restarted but may be reattached using {again}"
+            session.say(f"Session ended, {said} if it is still running")
+        else:
+            session.say(f"Session ended, resume using {again} command when the pod is running")
+
+
+def attach_or_log(
+    session: Session, place: Place, container: str, *, stdin: bool = False, tty: bool = False, quiet: bool = False
+) -> None:
+    """Like `attach`. If the container has already ended, print its log instead."""
+    status = session.get(place.path())["status"]
+    groups = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    states = {found["name"]: found["state"] for group in groups for found in status.get(group) or []}
+    if "terminated" in states.get(container, {}):
+        return print_log(session, place, container)
+    try:
+        attach(session, place, container, stdin=stdin, tty=tty, quiet=quiet)
+    except (CommandError, ApiError) as error:
+        session.warn(f"warning: couldn't attach to pod/{place.name}, falling back to streaming logs: {error}")
+        print_log(session, place, container)
+
+
+def print_log(session: Session, place: Place, container: str) -> None:
+    """Print the whole log of a container."""
+    for chunk in each(session.http.stream(place.path("log"), params={"container": container}, accept="*/*")):
+        put(chunk)
+
+
+# ---- streams ----
+
+
+def put(data: bytes, stream: TextIO | None = None) -> None:
+    """Write bytes to standard output, or to another stream, without delay."""
+    stream = stream or sys.stdout
+    stream.flush()
+    stream.buffer.write(data)
+    stream.buffer.flush()
+
+
+def connect(
+    session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool = False
+) -> Remote:
+    """Start a command, or with None connect to the running process."""
+    path = place.path("attach" if command is None else "exec")
+    return session.finish(open_session(session.http, path, container, command or (), stdin=stdin, tty=tty))
+
+
+def read(remote: Remote) -> Iterator[tuple[int, bytes]]:
+    """What the command prints, as (STDOUT or STDERR, bytes). Raises CommandError if it could not be started."""
+    try:
+        while (message := finish(remote.read())) is not None:
+            yield message
+    except CommandFailed as error:
+        raise CommandError(error.message) from None
+
+
+def show(remote: Remote) -> None:
+    """Print what the command prints, on the same streams."""
+    streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
+    for channel, data in read(remote):
+        put(data, streams[channel])
+
+
+def check(session: Session, remote: Remote) -> None:
+    """Raises Exit if a command that has ended has failed."""
+    if remote.exit_code:
+        session.warn(f"command terminated with exit code {remote.exit_code}")
+        raise Exit(remote.exit_code)
+
+
+def _talk(
+    session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool
+) -> None:
+    remote = connect(session, place, container, command, stdin=stdin, tty=tty)
+    with ExitStack() as stack:
+        if tty:
+            stack.enter_context(_raw_mode())
+        if stdin:
+            stack.enter_context(_Input(remote, tty=tty, redraw=command is None))
+        show(remote)
+    check(session, remote)
+
+
+def _has_terminal(session: Session, quiet: bool) -> bool:
+    if sys.stdin.isatty():
+        return True
+    if not quiet:
+        session.warn("Unable to use a TTY - input is not a terminal or the right kind of file")
+    return False
+
+
+@contextmanager
+def _raw_mode() -> Iterator[None]:
+    """Pass on every key, even Ctrl-C. The terminal is restored even if a signal ends the program."""
+    from termios import TCSANOW, tcgetattr, tcsetattr
+    from tty import setraw
+
+    def stop(number: int, frame: FrameType | None) -> None:
+        raise Exit(1)
+
+    keyboard = sys.stdin.fileno()
+    before = tcgetattr(keyboard)
+    handlers = {number: signal.signal(number, stop) for number in (signal.SIGTERM, signal.SIGHUP)}
+    try:
+        setraw(keyboard, TCSANOW)
+        yield
+    finally:
+        tcsetattr(keyboard, TCSANOW, before)
+        for number, handler in handlers.items():
+            signal.signal(number, handler)
+
+
+class _Input:
+    """Sends standard input to a command, and with a terminal also the size of its window.
+
+    redraw: report a wrong size first, so that a program that has been running before draws its screen again.
+    """
+
+    def __init__(self, remote: Remote, *, tty: bool, redraw: bool) -> None:
+        self._remote = remote
+        self._sizes = tty and sys.stdout.isatty()
+        self._redraw = redraw
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def __enter__(self) -> None:
+        self._pipe, self._writer = os.pipe()
+        if self._sizes:
+            os.set_blocking(self._writer, False)
+            # Python writes the number of each signal that has a handler into the pipe
+            signal.signal(signal.SIGWINCH, lambda number, frame: None)
+            signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+        self._thread.start()
+
+    def __exit__(self, *exc: object) -> None:
+        if self._sizes:
+            signal.set_wakeup_fd(-1)
+            signal.signal(signal.SIGWINCH, signal.SIG_DFL)
+        os.write(self._writer, bytes([_END]))
+        self._thread.join(_STOP_SECONDS)
+        if not self._thread.is_alive():
+            os.close(self._pipe)
+            os.close(self._writer)
+
+    def _run(self) -> None:
+        try:
+            if self._sizes:
+                if self._redraw:
+                    self._resize(1)
+                self._resize()
+            self._send()
+        except (ApiError, OSError):
+            # the command has ended without reading everything, or the terminal is gone
+            return
+
+    def _send(self) -> None:
+        keyboard = sys.stdin.fileno()
+        sources = [self._pipe, keyboard]
+        while True:
+            ready, _, _ = select.select(sources, [], [])
+            if self._pipe in ready:
+                signals = os.read(self._pipe, _READ_BYTES)
+                if _END in signals:
+                    return
+                if signal.SIGWINCH in signals:
+                    self._resize()
+            if keyboard in ready:
+                data = os.read(keyboard, _READ_BYTES)
+                if data:
+                    finish(self._remote.write(data))
+                else:
+                    finish(self._remote.close_stdin())
+                    sources.remove(keyboard)
+
+    def _resize(self, more: int = 0) -> None:
+        size = os.get_terminal_size(sys.stdout.fileno())
+        finish(self._remote.resize(size.columns + more, size.lines + more))

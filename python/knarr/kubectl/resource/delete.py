@@ -1,0 +1,138 @@
+"""Deletes objects, and waits until they are gone.
+
+Source: kubectl `pkg/cmd/delete/delete.go` and `pkg/cmd/wait/delete.go`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from knarr.client.errors import ApiError, Forbidden
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.resource.builder import Item, fetch, find
+from knarr.kubectl.resource.mutation import sourced
+from knarr.kubectl.resource.watch import until_gone
+from knarr.kubectl.session import Object, Place, Session
+
+DELETE: Final = (
+    Flag(
+        "cascade",
+        "What happens to dependent objects: background (deleted later), foreground (deleted first), orphan (kept).",
+        "background",
+        bare="background",
+    ),
+    Flag("grace-period", "How many seconds a pod has to stop. Negative: as the pod says.", -1),
+    Flag("timeout", "How long to wait until the objects are gone. 0: as long as it takes.", 0.0),
+)
+
+_POLICIES: Final = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
+_FOREVER: Final = 7 * 24 * 3600.0
+_AT_ONCE: Final = 0.001  # look once
+_NOT_SUPPORTED: Final = 405
+
+
+@dataclass(frozen=True, slots=True)
+class How:
+    """How to delete. grace: seconds; negative: as the object says. dry: none, client or server. short: print only
+    names."""
+
+    propagation: str = "Background"
+    grace: int = -1
+    dry: str = "none"
+    short: bool = False
+
+    @classmethod
+    def of(cls, session: Session, flags: Flags, grace: int | None = None) -> How:
+        dry = dry_run(flags) if "dry-run" in flags else "none"
+        short = flags.output == "name"
+        return cls(_policy(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
+
+    def body(self) -> Object:
+        options: Object = {"propagationPolicy": self.propagation}
+        options |= {"gracePeriodSeconds": self.grace} if self.grace >= 0 else {}
+        return options | ({"dryRun": ["All"]} if self.dry == "server" else {})
+
+
+def _policy(session: Session, text: str) -> str:
+    if text in ("true", "false"):
+        instead = "background" if text == "true" else "orphan"
+        hint = f"is deprecated (boolean value) and can be replaced with --cascade={instead}."
+        session.warn(f"warning: --cascade={text} {hint}")
+        return _POLICIES[instead]
+    if text not in _POLICIES:
+        raise CommandError(f'invalid cascade value ({text}). Must be "background", "foreground", or "orphan"')
+    return _POLICIES[text]
+
+
+def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[tuple[Place, str]]:
+    """The place of each object that the command line is about, and its file. An object that is named directly is not
+    fetched first."""
+    for target in find(session, line, errors=errors):
+        if isinstance(target, Item):
+            yield target.place, target.source
+        elif target.name:
+            yield target, ""
+        else:
+            try:
+                yield from ((item.place, "") for item in fetch(session, target, line.flags))
+            except ApiError as error:
+                errors.append(error)
+
+
+def delete(
+    session: Session, places: Iterable[tuple[Place, str]], how: How, errors: list[Exception]
+) -> list[tuple[Place, str]]:
+    """Delete objects, and print that. errors: collects what goes wrong. Returns the places of all objects with their
+    uids; "" where it is not known."""
+    found = []
+    for place, source in places:
+        uid = ""
+        try:
+            if how.dry != "client":
+                uid = remove(session, place, how)
+            session.say(_message(place, how))
+        except (ApiError, CommandError) as error:
+            errors.append(sourced(error, "deleting", source))
+        found.append((place, uid))
+    return found
+
+
+def remove(session: Session, place: Place, how: How) -> str:
+    """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
+    if not place.name:  # this path would be that of all objects
+        raise CommandError("resource name may not be empty")
+    answer = session.ask("DELETE", place.path(), body=how.body())
+    uid: str = ((answer.get("details") if answer.get("kind") == "Status" else answer.get("metadata")) or {}).get(
+        "uid", ""
+    )
+    return uid
+
+
+def _message(place: Place, how: How) -> str:
+    if how.short:
+        return str(place)
+    operation = "force deleted" if how.grace == 0 else "deleted"
+    if place.served.resource.namespaced:
+        operation += f" from {place.namespace} namespace"
+    operation += {"client": " (dry run)", "server": " (server dry run)"}.get(how.dry, "")
+    return f'{str(place).partition("/")[0]} "{place.name}" {operation}'
+
+
+def wait(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float) -> None:
+    """Wait until all of these objects are gone. seconds: 0 means as long as it takes. Raises CommandError, ApiError."""
+    end = time.monotonic() + (seconds or _FOREVER)
+    try:
+        for place, uid in deleted:
+            if not until_gone(session, place, uid, max(end - time.monotonic(), _AT_ONCE)):
+                what = f"{place.served.resource.plural}/{place.name}"
+                raise CommandError(f"timed out waiting for the condition on {what}")
+    except Forbidden:  # a user may be allowed to delete, but not to read
+        return
+    except ApiError as error:
+        if error.code != _NOT_SUPPORTED:
+            raise

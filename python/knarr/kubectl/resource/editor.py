@@ -1,0 +1,186 @@
+"""Lets the user change objects in an editor, until the server accepts them or the user gives up.
+
+Source: kubectl `pkg/cmd/util/editor`.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, Invalid, NotFound
+from knarr.codec import YamlError, yaml_load_all
+from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.printers.output import encoded
+from knarr.kubectl.resource.builder import Item
+from knarr.kubectl.session import Object, Place, Session
+
+_HEAD: Final = """\
+# Please edit the object below. Lines beginning with a '#' will be ignored,
+# and an empty file will abort the edit. If an error occurs while saving this file will be
+# reopened with the relevant failures.
+#
+"""
+CHANGED: Final = "At least one of apiVersion, kind and name was changed"
+_SHELL_SIGNS: Final = "\"'\\"
+
+
+@dataclass
+class _Results:
+    """What came of one attempt. reasons: comments for the next one."""
+
+    reasons: list[str] = field(default_factory=list)
+    retryable: bool = False
+    missing: bool = False
+
+
+Submit = Callable[[Item, Object], None]
+"""Send a changed object: the original, and the new state. Raises ApiError, which lets the user try again, or
+CommandError."""
+
+
+def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _HEAD) -> None:
+    """Open an editor with the objects, and submit what has changed. Raises CommandError, Exit."""
+    output = "json" if session.flags.output == "json" else "yaml"
+    shown = [without_managed_fields(item.object) for item in items]
+    whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
+    original = text = encoded(whole, output)
+    results = _Results()
+    path: Path | None = None
+    while True:
+        comments = head + "".join(results.reasons) if output == "yaml" else ""
+        previous, old = text, path
+        text, path = _launch(session, comments + text, output)
+        try:
+            if results.reasons and _equal(previous, text):
+                raise CommandError("Edit cancelled, no valid changes were saved.")
+            if old is not None:
+                old.unlink(missing_ok=True)
+            results = _Results()
+            documents = _parsed(text, items[0].place, results, session)
+            if not results.reasons:
+                if _equal(original, text):
+                    path.unlink()
+                    return session.warn("Edit cancelled, no changes made.")
+                _submit_all(session, items, documents, submit, results)
+        except (CommandError, ApiError):
+            session.warn(f'A copy of your changes has been stored to "{path}"')
+            raise
+        if results.retryable:
+            session.warn(f"You can run `{session.program} replace -f {path}` to try this update again.")
+            raise Exit(1)
+        if results.missing:
+            session.warn(f'The edits you made on deleted resources have been saved to "{path}"')
+            raise Exit(1)
+        if not results.reasons:
+            return path.unlink()
+        text = _without_comments(text)
+
+
+def without_managed_fields(item: Object) -> Object:
+    meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
+    return item | {"metadata": meta}
+
+
+def _parsed(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
+    """The edited objects. A mistake is a reason to edit again."""
+    documents, wrong = [], ["invalid object to validate"]
+    try:
+        documents = yaml_load_all(text)
+        if documents and isinstance(documents[0], dict):
+            wrong = [f"{name} not set" for name in ("apiVersion", "kind") if documents[0].get(name) is None]
+    except YamlError as error:
+        wrong = [str(error)]
+    if wrong:
+        why = wrong[0] if len(wrong) == 1 else f"[{', '.join(wrong)}]"
+        cause = f'<nil>: Invalid value: "The edited file failed validation": {why}'
+        _refused(session, place, [cause], results)
+        return []
+    found = [item for each in documents for item in (each["items"] if each["kind"] == "List" else [each])]
+    try:
+        for item in found:
+            session.kind_of(item, "edited-file")
+    except CommandError as error:
+        results.reasons.append(_comment(f"The edited file had a syntax error: {error}", []))
+    return found
+
+
+def _submit_all(
+    session: Session, items: Sequence[Item], documents: list[Object], submit: Submit, results: _Results
+) -> None:
+    for document in documents:
+        item = next((item for item in items if _identity(item.object) == _identity(document)), None)
+        if item is None:
+            raise CommandError(CHANGED)
+        try:
+            submit(item, document)
+        except Invalid as error:
+            causes = [f"{cause.get('field', '')}: {cause.get('message', '')}" for cause in error.causes()]
+            _refused(session, item.place, causes, results)
+        except NotFound:
+            session.warn(f"error: {_named(item.place)} could not be found on the server")
+            results.missing = True
+        except ApiError as error:
+            session.warn(f"error: {_named(item.place)} could not be patched: {error.message}")
+            results.retryable = True
+
+
+def _identity(item: Object) -> tuple[Any, ...]:
+    """Which object it is. A configuration that was applied has no uid."""
+    meta = item.get("metadata") or {}
+    uid = meta.get("uid")
+    return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))
+
+
+def _refused(session: Session, place: Place, causes: list[str], results: _Results) -> None:
+    session.warn(f"error: {_named(place)} is invalid")
+    results.reasons.append(_comment(f"{_named(place)} was not valid", causes))
+
+
+def _named(place: Place) -> str:
+    return f'{place.served.resource.group_resource} "{place.name}"'
+
+
+def _comment(head: str, others: list[str]) -> str:
+    lines = [f"{head}:" if others else head, *(f"* {other}" for other in others)]
+    return "".join("# " + line.rstrip("\n").replace("\n", "\n# ") + "\n" for line in lines) + "#\n"
+
+
+def _equal(left: str, right: str) -> bool:
+    """Whether two files say the same, apart from their comments."""
+    try:
+        return same(yaml_load_all(left), yaml_load_all(right))
+    except YamlError:
+        return _without_comments(left) == _without_comments(right)
+
+
+def _without_comments(text: str) -> str:
+    return "".join(line for line in text.splitlines(keepends=True) if not line.lstrip().startswith("#"))
+
+
+# ---- the editor ----
+
+
+def _launch(session: Session, text: str, suffix: str) -> tuple[str, Path]:
+    """Open an editor with a new file. Returns the changed text and the file. Raises CommandError."""
+    with tempfile.NamedTemporaryFile("w", prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
+        file.write(text)
+    command = os.environ.get("KUBE_EDITOR") or os.environ.get("EDITOR") or "vi"
+    if " " in command and any(sign in command for sign in _SHELL_SIGNS):
+        words = [os.environ.get("SHELL") or "/bin/bash", "-c", f'{command} "{file.name}"']
+    else:
+        words = [*command.split(" "), file.name]
+    try:
+        subprocess.run(words, check=True)
+    except FileNotFoundError:
+        raise CommandError(f'unable to launch the editor "{command}"') from None
+    except subprocess.CalledProcessError:
+        raise CommandError(f'there was a problem with the editor "{command}"') from None
+    path = Path(file.name)
+    return path.read_text(), path

@@ -1,0 +1,100 @@
+"""What `label` and `annotate` have in common: which objects get which changes.
+
+Sources: kubectl `pkg/cmd/label/label.go`, `pkg/cmd/annotate/annotate.go`, and GetResourcesAndPairs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
+from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
+from knarr.kubectl.session import Object, Session
+
+MARK: Final = (
+    *PRINT,
+    *FILES,
+    SELECTOR,
+    FIELD_SELECTOR,
+    ALL,
+    ALL_NAMESPACES,
+    DRY_RUN,
+    Flag("overwrite", "Also change what already has another value.", default=False),
+    Flag("list", "Print what the objects have.", default=False),
+    Flag("local", "Change the objects in the files and print them, without a server.", default=False),
+    Flag("resource-version", "Only change the object if this is its version."),
+)
+
+
+class Changes(NamedTuple):
+    """set: new values by name."""
+
+    set: dict[str, str]
+    remove: list[str]
+
+    def applied(self, item: Object, field: str, version: str) -> Object:
+        """The changed object. field: `labels` or `annotations`. version: the object must still have it; "": any."""
+        meta = item.get("metadata") or {}
+        values = {name: value for name, value in (meta.get(field) or {}).items() if name not in self.remove} | self.set
+        meta = meta | {field: values}
+        return item | {"metadata": meta | {"resourceVersion": version} if version else meta}
+
+
+def unversioned(item: Object) -> Object:
+    """The object without its version, so that a patch from it to a versioned one always has the version."""
+    return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
+
+
+def split(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
+    """The words that name objects, and those that are changes: `a=b` or `a-`. Raises CommandError."""
+    changes = [word for word in words if ("=" in word and word[0] != "=") or (word.endswith("-") and word != "-")]
+    first = words.index(changes[0]) if changes else len(words)
+    late = next((word for word in words[first:] if word not in changes), None)
+    if late is not None:
+        raise CommandError(f"all resources must be specified before {what} changes: {late}")
+    return list(words[:first]), changes
+
+
+def check(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
+    """file: the example in messages. Raises CommandError."""
+    if flags.list and flags.output:
+        raise CommandError("--list and --output may not be specified together")
+    for other in ("selector", "field-selector"):
+        if flags.all and getattr(flags, other):
+            raise CommandError(f"cannot set --all and --{other} at the same time")
+    files = f"-f {file}.yaml or --filename={file}.json"
+    if flags.local:
+        if dry_run(flags) == "server":
+            raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
+        if resources:
+            raise CommandError(f"can only use local files by {files} when --local=true is set")
+        if not flags.filename:
+            raise CommandError(f"one or more files must be specified as {files}")
+    elif not resources and not flags.filename:
+        raise CommandError("one or more resources must be specified as <resource> <name> or <resource>/<name>")
+    if not changes.set and not changes.remove and not flags.list:
+        raise CommandError(f"at least one {what} update is required")
+
+
+def is_single(line: Line) -> bool:
+    """Whether the command line can only mean one object."""
+    flags, words = line.flags, line.words
+    if flags.filename:
+        names = flags.filename
+        return len(names) == 1 and names[0] != "-" and not Path(names[0]).is_dir()
+    selected = flags.all or flags.selector or flags.field_selector
+    return not selected and len(words) == (1 if "/" in words[0] else 2) and "," not in words[0]
+
+
+def show_list(session: Session, item: Object, values: Iterable[tuple[str, str]], what: str, *, single: bool) -> None:
+    indent = ""
+    if not single:
+        group = item["apiVersion"].rpartition("/")[0]
+        session.say(f"Listing {what} for {item['kind']}.{group}/{item['metadata']['name']}:")
+        indent = " "
+    for name, value in sorted(values):
+        session.say(f"{indent}{name}={value}")

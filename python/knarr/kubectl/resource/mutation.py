@@ -1,0 +1,98 @@
+"""What the commands that change objects have in common: flags, the query of their requests, and messages that name the
+file of an object."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.codec import json_dumps
+from knarr.kits.gofmt import ordered
+from knarr.kubectl.errors import CommandError
+from knarr.kubectl.flags import Flag, Flags
+from knarr.kubectl.printers.output import dry_run
+from knarr.kubectl.session import Object, Place
+
+VALIDATE: Final = Flag(
+    "validate", "What to do about unknown fields: strict (refuse), warn or ignore.", "strict", bare="strict"
+)
+SAVE_CONFIG: Final = Flag("save-config", "Remember this configuration in the object, for `apply`.", default=False)
+SUBRESOURCE: Final = Flag("subresource", "Change this subresource: status, scale, resize.")
+
+#: The annotation with the configuration that was applied last.
+LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+
+_VALIDATIONS: Final = {"strict": "Strict", "true": "Strict", "warn": "Warn", "ignore": "Ignore", "false": "Ignore"}
+
+
+def field_manager(name: str) -> Flag:
+    return Flag("field-manager", "The name that will own the changed fields.", name)
+
+
+def query(flags: Flags) -> dict[str, str]:
+    """The parameters of a request that changes something. Raises CommandError."""
+    found = {}
+    if "field-manager" in flags:
+        found["fieldManager"] = flags.field_manager
+    if "validate" in flags:
+        if flags.validate not in _VALIDATIONS:
+            known = "strict (or true), warn, ignore (or false)"
+            raise CommandError(f'invalid - validate option "{flags.validate}"; must be one of: {known}')
+        found["fieldValidation"] = _VALIDATIONS[flags.validate]
+    if "dry-run" in flags and dry_run(flags) == "server":
+        found["dryRun"] = "All"
+    return found
+
+
+def sourced(error: Exception, verb: str, source: str) -> Exception:
+    """The error, with the file that the object is from."""
+    if not source:
+        return error
+    if isinstance(error, ApiError) and not isinstance(error, ConnectionFailed):
+        said = f'error when {verb} "{source}": {error.message}'
+        return type(error)(error.code, error.reason, said, error.details)
+    return CommandError(f'error when {verb} "{source}": {error}')
+
+
+def described(place: Place) -> str:
+    """The long form of an object's place, for messages."""
+    resource = place.served.resource
+    version = f"{resource.group}/{resource.version}"
+    return (
+        f'Resource: "{version}, Resource={resource.plural}", GroupVersionKind: "{version}, Kind={resource.kind}"\n'
+        f'Name: "{place.name}", Namespace: "{place.namespace}"'
+    )
+
+
+def compact(value: object) -> str:
+    """As JSON in one line, with sorted fields."""
+    return json_dumps(ordered(value)).decode()
+
+
+# ---- the annotation ----
+
+
+def unannotated(item: Object) -> Object:
+    """The object without the annotation."""
+    meta = item.get("metadata") or {}
+    annotations = {name: value for name, value in (meta.get("annotations") or {}).items() if name != LAST_APPLIED}
+    return item | {"metadata": meta | {"annotations": annotations}}
+
+
+def with_configuration(item: Object) -> Object:
+    """The object with the annotation for `apply`."""
+    item = unannotated(item)
+    meta = item["metadata"]
+    annotations = meta["annotations"] | {LAST_APPLIED: compact(item) + "\n"}
+    return item | {"metadata": meta | {"annotations": annotations}}
+
+
+def last_applied(item: Object) -> str:
+    """The annotation, or "" if there is none."""
+    text: str = ((item.get("metadata") or {}).get("annotations") or {}).get(LAST_APPLIED) or ""
+    return text
+
+
+def saved(item: Object, flags: Flags) -> Object:
+    """The object as it is sent: with a new annotation if the user wants one, or if the object already has one."""
+    return with_configuration(item) if flags.save_config or last_applied(item) else item

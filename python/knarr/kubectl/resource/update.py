@@ -1,0 +1,139 @@
+"""Changes objects that exist: fetches all of them first, changes copies, and sends the differences."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from copy import deepcopy
+from dataclasses import replace
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.kubectl.apply.create_patch import strategic
+from knarr.kubectl.apply.patch_schema import schema
+from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run
+from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find
+from knarr.kubectl.resource.mutation import field_manager, query
+from knarr.kubectl.session import Object, Place, Session
+
+#: Flags of every `set` command.
+SET: Final = (
+    *PRINT,
+    *FILES,
+    ALL,
+    SELECTOR,
+    DRY_RUN,
+    field_manager("kubectl-set"),
+    Flag("local", "Only change and print the objects in the files of -f, without a server.", default=False),
+)
+CONTAINERS: Final = Flag("containers", "The containers to change; * stands for any letters.", "*", short="c")
+
+#: Where the kinds that make pods have the pods' spec.
+_TEMPLATE: Final = ("spec", "template", "spec")
+_POD_SPECS: Final = dict.fromkeys(
+    ("Deployment", "DaemonSet", "ReplicaSet", "ReplicationController", "StatefulSet", "Job"), _TEMPLATE
+) | {"Pod": ("spec",), "CronJob": ("spec", "jobTemplate", *_TEMPLATE)}
+_LOCAL: Final = """error: you must specify resources by --filename when --local is set.
+Example resource specifications include:
+   '-f rsrc.yaml'
+   '--filename=rsrc.json'"""
+
+Change = Callable[[Object], None]
+
+
+def gather(session: Session, line: Line, *, lists: bool = False) -> tuple[list[Item], list[Exception]]:
+    """The current state of all objects that the command line names, and the errors of those that could not be
+    fetched."""
+    items: list[Item] = []
+    errors: list[Exception] = []
+    for target in find(session, line, lists=lists, errors=errors):
+        try:
+            items += fetch(session, target.place if isinstance(target, Item) else target, line.flags)
+        except ApiError as error:
+            errors.append(error)
+    return items, errors
+
+
+def difference(before: Object, after: Object) -> Object:
+    """The strategic merge patch between two states of an object of a built-in kind."""
+    known = schema(before["apiVersion"], before["kind"])
+    assert known is not None, before["kind"]
+    return strategic(known, before, after)
+
+
+def set_fields(
+    session: Session, line: Line, resources: list[str], change: Change, *, done: str, failure: str, always: bool = False
+) -> None:
+    """For the `set` commands. resources: the words that name objects. change: changes an object, or raises
+    CommandError. always: send a patch even if nothing has changed. Raises the errors of all objects."""
+    flags = line.flags
+    show = made_printer(session, done)
+    how = dry_run(flags)
+    if flags.local and how == "server":
+        raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
+    if flags.all and flags.selector:
+        raise CommandError("cannot set --all and --selector at the same time")
+    if flags.local:
+        _set_local(session, flags, resources, change, show)
+        return
+    items, errors = gather(session, replace(line, words=resources))
+    raise_all(errors)
+    for place, before, _ in items:
+        after = deepcopy(before)
+        try:
+            change(after)
+        except CommandError as error:
+            errors.append(CommandError(_blamed(place, error)))
+            continue
+        patch = difference(before, after)
+        if not patch and not always:
+            continue
+        if how != "client":
+            try:
+                after = session.patch(place.path(), "strategic", patch, query(flags))
+            except ApiError as error:
+                errors.append(CommandError(f"{failure}{error.message}") if failure else error)
+                continue
+        show(after)
+    raise_all(errors)
+
+
+def _set_local(session: Session, flags: Flags, resources: list[str], change: Change, show: Printer) -> None:
+    if resources or not flags.filename:
+        raise CommandError(_LOCAL)
+    for _, item in documents(session, flags):
+        before = deepcopy(item)
+        change(item)
+        if item != before:
+            show(item)
+
+
+def _blamed(place: Place, error: CommandError) -> str:
+    said = str(error)
+    return said if said.startswith("error: ") else f"error: {place.served.resource.plural}/{place.name} {said}"
+
+
+# ---- pods ----
+
+
+def pod_spec(item: Object) -> Object:
+    """The spec of the pods that an object makes, or that it is. Raises CommandError."""
+    path = _POD_SPECS.get(item["kind"])
+    if path is None:
+        version = item["apiVersion"].rpartition("/")[2]
+        raise CommandError(f"the object is not a pod or does not have a pod template: *{version}.{item['kind']}")
+    found = item
+    for name in path:
+        found = found.setdefault(name, {})
+    return found
+
+
+def chosen(spec: Object, pattern: str) -> Iterator[Object]:
+    """The containers whose names match --containers."""
+    expression = ".*".join(map(re.escape, pattern.split("*")))
+    for container in (*spec["containers"], *(spec.get("initContainers") or ())):
+        if re.fullmatch(expression, container["name"]):
+            yield container

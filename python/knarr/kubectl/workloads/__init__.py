@@ -1,0 +1,1 @@
+"""The pods and the revisions of a workload."""

@@ -1,0 +1,56 @@
+"""Measures how long pods take to start, with one watch of the run's pods."""
+
+from __future__ import annotations
+
+import time
+from typing import Final
+
+from knarr import _core
+from knarr.client.protocol import Resource
+from knarr.load.slo import FAILED, Call, Recorder
+
+PODS: Final = Resource("", "v1", "pods", "Pod")
+_START: Final = Call("start", "pods")
+_LATE: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
+
+
+class Starts:
+    """The time until a pod is Ready. It starts when its creation is sent or, if a controller creates it, when the watch
+    first shows it. given: the configured start time of hollow nodes in seconds, which is subtracted."""
+
+    def __init__(self, track: _core.Track, recorder: Recorder, given: float) -> None:
+        self._track = track
+        self._recorder = recorder
+        self._given = given
+        self._sent: dict[str, float] = {}  # from time.monotonic(), like all times here
+        # the watch was faster than the response to the creation; None: and the pod is already gone
+        self._early: dict[str, float | None] = {}
+
+    def created(self, key: str, at: float) -> None:
+        """key: NAMESPACE/NAME. at: when the creation was sent."""
+        if key not in self._early:
+            self._sent[key] = at
+        elif (ready := self._early.pop(key)) is not None:
+            self._add(at, ready)
+
+    def look(self) -> None:
+        """Process the events of the watch."""
+        now = time.monotonic()
+        for key, owned, shown, ready in self._track.starts():
+            began = now - shown if owned else self._sent.pop(key, None)
+            if began is None:
+                self._early[key] = None if ready is None else now - ready
+            elif ready is not None:
+                self._add(began, now - ready)
+
+    def end(self) -> None:
+        """The run ends: pods that have waited too long count as failed."""
+        self.look()
+        late = time.monotonic() - _LATE - self._given
+        waiting = [time.monotonic() - shown for _, owned, shown in self._track.waiting() if owned]
+        for began in [*self._sent.values(), *waiting]:
+            if began < late:
+                self._recorder.add(_START, began, FAILED)
+
+    def _add(self, began: float, ready: float) -> None:
+        self._recorder.add(_START, began, max(0.0, ready - began - self._given))
