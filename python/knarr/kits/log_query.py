@@ -6,12 +6,15 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
+SEARCH_PATH = "/knarr/v1/logs"
+
 _TEXTS = {
     "namespace": "namespace",
     "pod": "pod",
     "container": "container",
     "labelSelector": "label_selector",
     "workload": "workload",
+    "node": "node",
     "component": "component",
     "grep": "grep",
 }
@@ -32,6 +35,7 @@ class LogQuery:
     container: str = ""
     label_selector: str = ""
     workload: str = ""
+    node: str = ""
     system: bool = False
     component: str = ""
     grep: str = ""
@@ -64,7 +68,20 @@ class LogQuery:
                 found[name] = value == "true"
             else:
                 raise ValueError(f"unknown parameter {name!r}")
-        return LogQuery(**found, where=tuple(where))
+        query = LogQuery(**found, where=tuple(where))
+        query.check()
+        return query
+
+    def check(self) -> None:
+        """Raises ValueError for fields that contradict each other."""
+        if self.system and (self.namespace or self.pod or self.container or self.label_selector or self.workload):
+            raise ValueError("knarr's own logs have no namespace, pod, container, labels or workload")
+        if self.component and not self.system:
+            raise ValueError("only knarr's own logs have a component")
+        if self.follow and self.until is not None:
+            raise ValueError("until cannot be combined with follow")
+        if self.since is not None and self.until is not None and self.since > self.until:
+            raise ValueError("since is later than until")
 
     def params(self) -> list[tuple[str, str]]:
         """The query of a URL."""
