@@ -1,10 +1,12 @@
 #!/bin/sh
-# Prints the path of a program of Kubernetes or etcd, and first installs it in .cache/programs if it is missing.
+# Prints the path of a program that tests compare with or talk to, and first installs it in .cache/programs if it is missing.
 # usage: sh tests/program.sh NAME [VERSION]
 #   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
 #   e2e.test, ginkgo, agnhost, nonewprivs
 #       the conformance suite and the programs in its images; always built from the Go module
+#   victoria-logs, fluentforward
+#       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/.."
@@ -27,17 +29,20 @@ kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kuberne
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
 agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
+victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
+fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
 
+case $name in
+etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
+victoria-logs) project=$name version=${2:-1.52.2} ;;
+fluentforward) project=$name version=${2:-0.165.1} ;;
+*) project=kubernetes version=${2:-1.34.2} ;;
+esac
+conda_version=$version
 # conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
-if [ "$conda_package" = etcd ]; then
-    version=${2:-3.6.8}
-    project=etcd conda_version=$version
-else
-    version=${2:-1.34.2}
-    project=kubernetes conda_version=${version%.*}
-fi
+[ $project != kubernetes ] || conda_version=${version%.*}
 directory=$PWD/.cache/programs/$project-$conda_version
 program=$directory/$name
 
@@ -62,12 +67,14 @@ from_go_module() {
     say "building $name $version from its Go module"
     go=$(sh tests/go.sh)
     mkdir -p "$directory/go/$name"
+    [ "$go_package" != . ] || cp "tests/$name/main.go" "$directory/go/$name"
     cd "$directory/go/$name"
     export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
     printf 'module programs\n\ngo 1.24.0\n' >go.mod
     ldflags='-s -w'
-    if [ $project = etcd ]; then
-        printf '\nrequire %s v%s\n' "$go_package" "$version" >>go.mod
+    [ "$name" != victoria-logs ] || CGO_ENABLED=1 # as in its releases, which compress with the C library
+    if [ $project != kubernetes ]; then
+        printf '\nrequire %s v%s\n' "$module" "$version" >>go.mod
     else
         require_kubernetes
         stamp='-X k8s.io/component-base/version'
@@ -75,7 +82,7 @@ from_go_module() {
     fi
     if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
     # Nothing measures the conformance suite's programs, and they compile faster without optimization.
-    [ -n "$conda_package" ] || set -- "$@" -gcflags 'all=-N -l -dwarf=false'
+    [ -n "$conda_package" ] || [ $project != kubernetes ] || set -- "$@" -gcflags 'all=-N -l -dwarf=false'
     "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }
