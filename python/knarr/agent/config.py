@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
+from knarr.kits.log_settings import LogSettings
 from knarr.kits.paths import short_id
 
 SHUTDOWN_SIGNAL = signal.SIGUSR1
@@ -38,6 +39,7 @@ class AgentConfig:
     pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
     proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
     dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
+    logs: None runs no log store.
     """
 
     kubeconfig: Path
@@ -75,6 +77,7 @@ class AgentConfig:
     proxy_kubeconfig: Path | None = None
     dns_address: str = ""
     api_address: str = ""
+    logs: LogSettings | None = None
 
     @property
     def real(self) -> bool:

@@ -22,6 +22,7 @@ from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.errors import OpenError, StatusError
+from knarr.kits.log_settings import LogSettings
 
 if TYPE_CHECKING:
     from knarr.declare import Kind
@@ -60,6 +61,7 @@ class Options:
     etcd: Mapping[str, Any] | None = None
     shares: Mapping[str, Any] = field(default_factory=dict)
     node_ports: tuple[int, int] = NODE_PORTS
+    logs: LogSettings = field(default_factory=LogSettings)
 
 
 class ApiServer:
@@ -106,6 +108,7 @@ class ApiServer:
         self.port = 0
         self.settings: Mapping[str, Any] = {}
         self.shares: Mapping[str, Any] = {}
+        self.logs = LogSettings()
         self.set_documents(authn["ca"])
 
     @classmethod
@@ -143,7 +146,7 @@ class ApiServer:
         )
         made.store_dir = options.store_dir
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
-        made.shares = options.shares
+        made.shares, made.logs = options.shares, options.logs
         return made
 
     def start(self, options: Options) -> None:

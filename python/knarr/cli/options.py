@@ -52,6 +52,8 @@ def option_of(setting: Setting) -> Function:
         return click.option(f"{flag}/--no-{setting.key}", default=None, help=setting.help)
     if setting.type == "list":
         return click.option(flag, metavar=setting.metavar, multiple=True, callback=split, help=setting.help)
+    if setting.type == "endpoints":
+        return click.option(flag, metavar=setting.metavar, multiple=True, help=setting.help)
     if setting.choices:
         return click.option(flag, type=click.Choice(setting.choices), help=setting.help)
     return click.option(flag, type=int if setting.type == "number" else str, metavar=setting.metavar, help=setting.help)

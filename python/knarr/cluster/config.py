@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import config_file, node_settings, registration, settings, stores
+from knarr.cluster import config_file, log_config, node_settings, registration, settings, stores
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import flag_of
@@ -83,6 +83,11 @@ class Config:
     eviction_hard: tuple[str, ...] = ()
     resolv_conf: str | None = None
     cni_bin_dir: str | None = None
+    logs_collect: bool = True
+    logs_max_age: str = "7d"
+    logs_max_size: str = log_config.DEFAULT_SIZE
+    logs_store: str = ""
+    logs_forward: tuple[str, ...] = ()
     config_file: str = dataclasses.field(default="", compare=False, repr=False)
     file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     overridden: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
@@ -425,7 +430,7 @@ def checked(config: Config) -> Config:
     check_node(config)
     stores.check(config)
     return dataclasses.replace(
-        checked_ranges(config, address),
+        checked_ranges(log_config.checked(config), address),
         cluster_domain=checked_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )

@@ -1,4 +1,5 @@
-"""Reads the configuration file: a YAML mapping whose keys are the names of flags.
+"""Reads the configuration file: a YAML mapping whose keys are the names of flags. The flags `--logs-NAME` are the
+section `logs`; their keys may also be written `logs.NAME`.
 
 It works on PyYAML's syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
 value, as on the command line, so `node-name: 007` and `gpu: no` stay as written. PyYAML is loaded only if there is a
@@ -9,13 +10,16 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from knarr.cluster import settings
+from knarr.cluster import log_config, settings
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import Setting
+from knarr.kits.log_settings import OPTIONS, LogEndpoint
 
 if TYPE_CHECKING:
     import yaml
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
 DEFAULT_PATH = "/etc/knarr/config.yaml"
 BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (settings.DATA_DIR, *settings.JOIN, *settings.HOST)}
+SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
 # what k3s and kubelet call some settings, where the most similar key would be a wrong suggestion
 OTHER_NAMES = {
@@ -34,6 +39,8 @@ OTHER_NAMES = {
     "container-runtime-endpoint": "cri",
     "datastore-endpoint": "store",
     "flannel-backend": "pod-routing",
+    "logs.enabled": "logs-collect",
+    "logs.retention": "logs-max-age",
 }
 BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 YAML_TAG = "tag:yaml.org,2002:"
@@ -58,19 +65,60 @@ def read(path: str, only: Setting | None = None) -> ConfigFile:
     """Read a file. only: skip all other settings, valid or not. Raises Refusal."""
     found = ConfigFile(path)
     for key_node, node in entries(path):
-        line = key_node.start_mark.line + 1
-        try:
+        with locating(path, key_node):
             key = scalar("a key", key_node)
             if only is not None and nearest(key) != only.key:
                 continue
-            setting = setting_of(key)
-            if setting.field in found.lines:
-                raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
-            found.values[setting.field] = value_of(setting, node, os.path.dirname(path))
-            found.lines[setting.field] = line
-        except Refusal as error:
-            raise Refusal(f"{path}, line {line}: {error.message}", error.hint) from None
+            section = section_entries(node) if key == SECTION else None
+        if section is None:
+            add(found, "", key_node, node)
+        for inner_key, inner in section or ():
+            add(found, f"{SECTION}.", inner_key, inner)
     return found
+
+
+@contextmanager
+def locating(path: str, node: yaml.Node) -> Iterator[None]:
+    try:
+        yield
+    except Refusal as error:
+        raise Refusal(f"{path}, line {node.start_mark.line + 1}: {error.message}", error.hint) from None
+
+
+def section_entries(node: yaml.Node) -> list[tuple[yaml.Node, yaml.Node]]:
+    import yaml
+
+    if is_null(node):
+        return []
+    if not isinstance(node, yaml.MappingNode):
+        raise Refusal(f"{SECTION} must be a mapping", "indent its keys below it, such as `max-age: 7d`")
+    return list(node.value)
+
+
+def add(found: ConfigFile, prefix: str, key_node: yaml.Node, node: yaml.Node) -> None:
+    import yaml
+
+    directory = os.path.dirname(found.path)
+    with locating(found.path, key_node):
+        key = prefix + scalar("a key", key_node)
+        setting = setting_of(key)
+        if setting.field in found.lines:
+            raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
+        found.lines[setting.field] = key_node.start_mark.line + 1
+        if setting.type != "endpoints":
+            found.values[setting.field] = value_of(setting, node, directory)
+            return
+    endpoints = []
+    for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+        with locating(found.path, item):
+            if not is_null(item):
+                endpoints.append(endpoint_of(setting, item, directory))
+    found.values[setting.field] = tuple(endpoints) or (log_config.NONE,)
+
+
+def spelling(key: str) -> str:
+    """How the manual writes the key of a flag."""
+    return re.sub(f"^{SECTION}-", f"{SECTION}.", key)
 
 
 def data_dir(path: str | None) -> str | None:
@@ -112,13 +160,12 @@ def entries(path: str) -> list[tuple[yaml.Node, yaml.Node]]:
 
 
 def setting_of(key: str) -> Setting:
-    if key in KEYS:
-        return KEYS[key]
+    if setting := KEYS.get(re.sub(rf"^{SECTION}\.", f"{SECTION}-", key)):
+        return setting
     if key in COMMAND_LINE_ONLY:
         raise Refusal(f"{key} cannot be set in a file", f"use --{key} on the command line")
-    raise Refusal(
-        f"unknown key {key!r}", f"the nearest valid key is {nearest(key, cutoff=0)}; `knarr join --help` lists them all"
-    )
+    similar = spelling(nearest(key, cutoff=0) or "")
+    raise Refusal(f"unknown key {key!r}", f"the nearest valid key is {similar}; `knarr join --help` lists them all")
 
 
 def nearest(key: str, cutoff: float = 0.7) -> str | None:
@@ -134,18 +181,44 @@ def value_of(setting: Setting, node: yaml.Node, directory: str) -> Any:
     """The value that the flag would have. directory: what relative paths start from."""
     if setting.type == "list":
         return tuple(items_of(setting, node))
-    text = scalar(setting.key, node)
+    if setting.type == "endpoint" and node.value and not is_null(node):
+        return endpoint_of(setting, node, directory)
+    key = spelling(setting.key)
+    text = scalar(key, node)
     if is_null(node) or not text:
-        raise Refusal(f"{setting.key} has no value", "give it one, or remove the line")
+        raise Refusal(f"{key} has no value", "give it one, or remove the line")
     if setting.type == "number":
         if not re.fullmatch(r"[-+]?[0-9]{1,18}", text):
-            raise Refusal(f"{setting.key} must be a whole number, not {text!r}", "use digits only")
+            raise Refusal(f"{key} must be a whole number, not {text!r}", "use digits only")
         return int(text)
     if setting.type == "switch":
         if text.lower() not in BOOLEANS:
-            raise Refusal(f"{setting.key} must be true or false, not {text!r}", "use one of the two")
+            raise Refusal(f"{key} must be true or false, not {text!r}", "use one of the two")
         return BOOLEANS[text.lower()]
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if setting.type == "path" else text
+
+
+def endpoint_of(setting: Setting, node: yaml.Node, directory: str) -> str:
+    """A receiver of logs, which is text as on the command line, or a mapping of `url` and options."""
+    import yaml
+
+    key = spelling(setting.key)
+    try:
+        if not isinstance(node, yaml.MappingNode):
+            text = scalar(key, node)
+            return text if text == log_config.NONE else str(LogEndpoint.parse(text, directory))
+        options = {}
+        for name_node, value in node.value:
+            name = scalar(f"a key of {key}", name_node)
+            if name in options:
+                raise ValueError(f"{name} is given twice")
+            # an unknown option is reported as such, whatever its value
+            options[name] = scalar(name, value) if name in ("url", *OPTIONS) and not is_null(value) else ""
+        if "url" not in options:
+            raise ValueError("url is missing")
+        return str(LogEndpoint.create(options.pop("url"), options, directory))
+    except ValueError as cause:
+        raise Refusal(f"{key}: {cause}", log_config.HINTS[setting.key]) from None
 
 
 def items_of(setting: Setting, node: yaml.Node) -> list[str]:

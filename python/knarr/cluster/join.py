@@ -18,14 +18,14 @@ from http.client import HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.cluster import lifecycle, raft_ca, startup
+from knarr.cluster import lifecycle, log_config, raft_ca, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import Answer, ask, reason
 from knarr.cluster.masters import remember
 from knarr.cluster.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import SHARED
+from knarr.cluster.settings import SHARED, describe
 from knarr.cluster.tokens import TOKEN
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
@@ -84,6 +84,7 @@ def join(
         authority = trusted(url, ca_hash)
         settings = shared(cluster_settings(url, authority, token, say), given)
         config = settle(directory, {**dataclasses.asdict(config), **settings})
+        log_config.check_files(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
         lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
         files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
@@ -267,6 +268,6 @@ HINTS = {
 def shared(settings: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """The cluster's settings, applied to this host. Raises Refusal if the command line has other values."""
     for name, value in settings.items():
-        if given.get(name) not in (None, value):
-            raise Refusal(f"--{name.replace('_', '-')} is {value} in this cluster", "leave it out")
+        if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):
+            raise Refusal(f"--{name.replace('_', '-')} is {describe(value)} in this cluster", "leave it out")
     return settings

@@ -1,4 +1,4 @@
-"""Parses `--system-reserved` and `--eviction-hard`, which have the syntax of kubelet's flags."""
+"""Parses `--system-reserved` and `--eviction-hard`, which have the syntax of kubelet's flags, and durations."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ SIGNALS = (
     "imagefs.inodesFree",
     "pid.available",
 )
+UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
 def reserved(items: Iterable[str]) -> dict[str, str]:
@@ -54,13 +55,21 @@ def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str])
     return found
 
 
-def is_amount(text: str, fractional: bool = False) -> bool:
+def is_amount(text: str, fractional: bool = False, least: int = 0) -> bool:
     """Whether this is a quantity that fits 64 bits. Only CPUs have thousandths: `memory=500m` is a typing error."""
     from knarr.kits.quantity import quantity  # loads `decimal`, which a supervisor rarely needs
 
     if re.search(r"[eE][-+]?\d{3}", text) or (text.endswith(("m", "u", "n")) and not fractional):
         return False
     try:
-        return 0 <= quantity(text) < 1 << 63
+        return least <= quantity(text) < 1 << 63
     except ValueError:
         return False
+
+
+def duration_seconds(text: str) -> float | None:
+    """A duration such as 90s, 1h30m or 7d; None for other text."""
+    parts = re.findall(r"(\d+(?:\.\d+)?)([smhd])", text)
+    if not parts or "".join(number + unit for number, unit in parts) != text:
+        return None
+    return sum(float(number) * UNIT_SECONDS[unit] for number, unit in parts)

@@ -13,7 +13,7 @@ class Setting(NamedTuple):
     have a mapping instead."""
 
     key: str
-    type: Literal["text", "path", "number", "switch", "list"]
+    type: Literal["text", "path", "number", "switch", "list", "endpoint", "endpoints"]
     metavar: str | None
     help: str
     choices: tuple[str, ...] = ()
@@ -26,6 +26,11 @@ class Setting(NamedTuple):
 
 def flag_of(field: str) -> str:
     return f"--{field.replace('_', '-')}"
+
+
+def describe(value: object) -> str:
+    """A setting's value, for a message."""
+    return (" and ".join(value) if isinstance(value, list | tuple) else str(value)) or "none"
 
 
 DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")
@@ -107,6 +112,22 @@ HOST = (
     ),
     Setting("resolv-conf", "path", "FILE", "The resolver configuration for pods.  [default: the host's]"),
     Setting("cni-bin-dir", "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]"),
+    Setting("logs-collect", "switch", None, "Keep logs on this node, also of pods that are gone.  [default: on]"),
+    Setting("logs-max-age", "text", "DURATION", "How long this node keeps logs.  [default: 7d]"),
+    Setting("logs-max-size", "text", "QUANTITY", "The most disk space for logs on this node.  [default: 2Gi]"),
+    Setting(
+        "logs-store",
+        "endpoint",
+        "URL[,OPTION=VALUE]",
+        "Ship logs to this VictoriaLogs, and search them there.  [default: none, each node's own store]",
+    ),
+    Setting(
+        "logs-forward",
+        "endpoints",
+        "URL[,OPTION=VALUE]",
+        "Also send logs to this Fluentd (forward://, forward+tls://) or OTLP receiver (http://, https://); "
+        "may be repeated.  [default: none]",
+    ),
 )
 
 SHARED = (
@@ -117,6 +138,8 @@ SHARED = (
     "cluster_domain",
     "service_node_port_range",
     "pod_routing",
+    "logs_store",
+    "logs_forward",
 )
 """The fields that are equal on all hosts of a cluster."""
 

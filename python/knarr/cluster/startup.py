@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.cluster import address, config_file, masters, settings
+from knarr.cluster import address, config_file, log_config, masters, settings
 from knarr.cluster.config import DEFAULTS, Config, checked, is_given, load, remembered, resolved, settle
 from knarr.cluster.config_file import ConfigFile
 from knarr.cluster.refusal import Refusal
@@ -42,7 +42,8 @@ class Requested:
             flag = next((each for each in re.findall(r"--[a-z-]+", error.message) if each in self.origins), None)
             if flag is None:
                 raise
-            raise Refusal(f"{self.origins[flag]}: {error.message.replace(flag, flag[2:], 1)}", error.hint) from None
+            message = error.message.replace(flag, config_file.spelling(flag[2:]), 1)
+            raise Refusal(f"{self.origins[flag]}: {message}", error.hint) from None
 
 
 def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> Requested:
@@ -91,8 +92,10 @@ def configure(request: Requested, say: Say) -> Config:
                 if name in request.values:
                     hint = "add `server` and run `knarr join`, or remove it: a new cluster creates its own"
                     raise Refusal(f"{flag_of(name)} is only for joining a cluster", hint)
+            log_config.check_files(config, None)
             return config
         before = load(request.data_dir)
+        log_config.check_files(config, before)
         if not config.master and config.node_name != before.node_name:
             message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
             raise Refusal(message, "run `knarr leave`, then join again")
@@ -100,7 +103,8 @@ def configure(request: Requested, say: Say) -> Config:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     for name in settings.kept_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
-            say(f"warning: {flag_of(name)[2:]} is no longer in the file, but stays {getattr(config, name)}")
+            key, value = config_file.spelling(flag_of(name)[2:]), settings.describe(getattr(config, name))
+            say(f"warning: {key} is no longer in the file, but stays {value}")
     for name in settings.SHARED:
         if getattr(config, name) != getattr(before, name):
             say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")

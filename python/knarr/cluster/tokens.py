@@ -17,13 +17,13 @@ from typing import Any
 
 from knarr.cluster.config import Config
 from knarr.cluster.health import Answer, call
+from knarr.cluster.node_settings import duration_seconds
 from knarr.cluster.refusal import Refusal
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
 MASTERS = "system:bootstrappers:knarr:masters"
 TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
-UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 LETTERS = string.ascii_lowercase + string.digits
 
 
@@ -109,13 +109,13 @@ def answered(answer: Answer, code: int, what: str) -> dict[str, Any]:
 
 def seconds_of(text: str) -> float:
     """Parse a duration in Go's format: 24h, 1h30m, 90s; 0 for unlimited. Raises Refusal."""
-    parts = re.findall(r"(\d+(?:\.\d+)?)([smhd])", text)
-    if text != "0" and (not parts or "".join(number + unit for number, unit in parts) != text):
+    seconds = 0.0 if text == "0" else duration_seconds(text)
+    if seconds is None:
         raise Refusal(
             f"--ttl {text!r} is not a duration",
             "use a duration such as 24h or 1h30m, or 0 for a token that never expires",
         )
-    return sum(float(number) * UNITS[unit] for number, unit in parts)
+    return seconds
 
 
 def server(config: Config) -> str:

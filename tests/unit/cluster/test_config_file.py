@@ -3,6 +3,7 @@ located. Method: a start is `configure` and `save`; no process runs."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from pathlib import Path
@@ -10,10 +11,11 @@ from typing import Any
 
 import pytest
 from knarr.agent.pressure import THRESHOLDS
-from knarr.cluster import address, config_file, lifecycle, masters, node_netns, node_settings, startup
+from knarr.cluster import address, config_file, join, lifecycle, log_config, masters, node_netns, node_settings, startup
 from knarr.cluster.config import Config, load, resolved, settle
 from knarr.cluster.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
+from knarr.kits.log_settings import LogEndpoint, LogSettings
 
 
 class Machine:
@@ -105,6 +107,32 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("service-node-port-range: 9-8", "not a port range"),
         ("cluster-domain: a_b", "not a DNS domain"),
         ("service-cidr: 10.244.0.0/20", "overlap"),
+        ("logs: off", "logs must be a mapping"),
+        ("logs: {retention: 7d}", "nearest valid key is logs.max-age"),
+        ("logs: {collect: maybe}", "logs.collect must be true or false"),
+        ("logs.max-age: 7", "logs.max-age '7' is not a duration"),
+        ("logs.max-age: 0d", "not a duration"),
+        ("logs.max-size: 2 GB", "not a size"),
+        ("logs.max-size: 500m", "not a size"),
+        ("logs.max-size: 2", "at least 16Mi"),
+        ("logs.store:", "logs.store has no value"),
+        ("logs.store: logs.example:9428", "is not a URL"),
+        ("logs.store: http://a:99999", "is not a URL"),
+        ("logs.store: http://a,http://b", "is not a URL"),
+        ("logs.store: forward://a", "not an HTTP URL"),
+        ("logs.store: [http://a]", "must be a single value"),
+        ("logs.store: {ca-file: a}", "url is missing"),
+        ("logs.store: {url: 'http://a', ca-file: a}", "certificates need TLS"),
+        ("logs.store: {url: 'https://a', ca-file: a}", "cannot be read: No such file"),
+        ("logs.store: {url: 'https://a', ca-file: config.yaml}", "is not a PEM certificate"),
+        ("logs.store: https://a,cert-file=a", "belong together"),
+        ("logs.store: https://a,basic-auth-file=config.yaml", "must have one line"),
+        ("logs.forward: tcp://a:24224", "forward://HOST:PORT"),
+        ("logs.forward: forward://a/b", "has a path"),
+        ("logs.forward: forward://a,headers-file=b", "need HTTP"),
+        ("logs.forward: http://a,tag=b", "needs the Forward protocol"),
+        ("logs.forward: [http://a, http://a/]", "names http://a twice"),
+        ("logs.forward: [none, http://a]", "is not a URL"),
         ("token: secret", "only for joining"),
         ("server: https://192.168.1.2", "knarr join"),
     ],
@@ -113,6 +141,56 @@ def test_a_mistake_is_reported_with_file_and_line(machine: Machine, line: str, m
     with pytest.raises(Refusal) as raised:
         machine.start(f"port: 6443\n{line}\n")
     assert raised.value.message.startswith(f"{machine.file}, line 2: ") and message in raised.value.text()
+
+
+@pytest.mark.parametrize("text", ["logs:\n  store: http://a/", "logs.store: http://a", "logs-store: {url: 'http://a'}"])
+def test_a_key_of_the_logs_section_may_be_nested_dotted_or_like_its_flag(machine: Machine, text: str) -> None:
+    assert log_config.log_settings(machine.start(text)) == LogSettings(store=LogEndpoint("http://a"))
+
+
+def test_log_settings_are_read_and_a_lost_file_does_not_stop_the_next_start(machine: Machine) -> None:
+    token = machine.file.with_name("token")
+    token.write_text("Authorization: Bearer hunter2\r\n")
+    config = machine.start(
+        "logs:\n  collect: no\n  max-age: 1d12h\n  max-size: 1.5Gi\n  forward:\n  - forward://a,tag=b\n"
+        "  - url: https://[::1]:4318\n    headers-file: token\n"
+    )
+    receivers = LogEndpoint("forward://a", tag="b"), LogEndpoint("https://[::1]:4318", headers_file=str(token))
+    assert log_config.log_settings(config) == LogSettings(False, 36 * 3600, 3 << 29, None, receivers)
+    assert "hunter2" not in config.paths.config.read_text()
+    token.unlink()
+    assert machine.start() == config
+
+
+@pytest.mark.parametrize(
+    "item",
+    [
+        "https://me:hunter2@a",
+        "https://a?token=hunter2",
+        "https://a,password=hunter2",
+        "{url: 'https://a', headers: {Authorization: hunter2}}",
+    ],
+)
+def test_a_secret_in_a_receiver_is_rejected_at_its_line_and_not_repeated(machine: Machine, item: str) -> None:
+    with pytest.raises(Refusal, match=r"line 4: logs\.forward: .*basic-auth-file") as raised:
+        machine.start(f"logs:\n  forward:\n  - http://b\n  - {item}\n")
+    assert "hunter2" not in raised.value.text()
+
+
+def test_a_joined_host_keeps_the_receivers_of_logs_until_they_are_set_to_none(machine: Machine) -> None:
+    machine.start("logs: {store: 'http://a', forward: ['http://b']}", role="node", join="192.168.1.2:6443")
+    assert machine.start("logs:").logs_forward == ("http://b",)
+    assert "warning: logs.forward is no longer in the file, but stays http://b" in machine.warnings
+    assert log_config.log_settings(machine.start("logs: {store: none, forward: []}")) == LogSettings()
+
+
+def test_a_joining_host_may_repeat_the_clusters_receivers_but_not_name_others(machine: Machine) -> None:
+    told = json.loads(json.dumps(machine.start("logs.forward: http://b").shared()))
+    assert join.shared(told, {"logs_forward": ("http://b",)}) == told
+    with pytest.raises(Refusal, match="--logs-forward is http://b in this cluster"):
+        join.shared(told, {"logs_forward": ("http://c",)})
+    with pytest.raises(Refusal, match="--logs-store is none in this cluster"):  # as an older master says it
+        join.shared(join.SHARED_DEFAULTS, {"logs_store": "http://a"})
 
 
 def test_a_flag_overrides_the_file_until_that_key_is_edited(machine: Machine) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.agent import AgentConfig, AgentError, run
-from knarr.cluster import kubeconfig, masters, node_netns, node_settings, notify, registration
+from knarr.cluster import kubeconfig, log_config, masters, node_netns, node_settings, notify, registration
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
@@ -52,6 +52,7 @@ def for_cluster(config: Config) -> None:
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
+        logs=log_config.log_settings(config),
     )
     forwarder = masters.forward(config)
 
