@@ -43,7 +43,7 @@ RETURNED = {
     "knarr.sdk.informer": ("Informer", "SyncInformer"),
     "knarr.sdk.objects": ("Object",),
     "knarr.sdk.streams": ("Command", "CommandFailed", "Ended", "Listing", "Logs", "Session"),
-    "knarr.sdk.sync": ("SyncClient", "SyncSession"),
+    "knarr.sdk.sync": ("SyncClient", "SyncHttp", "SyncSession"),
 }
 ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 SPECIAL_METHODS = (

@@ -83,7 +83,7 @@ class Member:
         this only if nobody else can reach the addresses. Raises OSError with one line that says what is wrong.
         """
         files = (tls.ca, tls.certificate, tls.key) if tls else None
-        member = {"name": name, "address": address, "invitation": invitation, "tls": files}
+        member = {"name": name, "address": _numeric(address), "invitation": invitation, "tls": files}
         return cls(_core.Store.open(path, member=member))
 
     def propose(self, changes: Mapping[str, bytes | None], expect: Mapping[str, int] | None = None) -> int:
@@ -92,6 +92,9 @@ class Member:
         expect: the revisions in which keys were last changed, 0 for a key that must not exist. Raises Conflict if one
         differs, NoLeader, OutcomeUnknown, and ValueError if the change is too large.
         """
+        for key, value in changes.items():
+            if isinstance(value, str):
+                raise TypeError(f"the value of {key!r} must be bytes or None, not str: use .encode()")
         puts = [(key.encode(), value) for key, value in changes.items()]
         with translated():
             revision = self.records.change(puts, [(key.encode(), at) for key, at in (expect or {}).items()])
@@ -117,7 +120,9 @@ class Member:
     def watch(self, prefix: str = "", since: int | None = None, seconds: float = WATCH_SECONDS) -> Iterator[Change]:
         """Every change of keys that begin with `prefix` after revision `since` (None: from now on), once and in order,
         until there was none for `seconds`. You can continue at another member with the last revision. Raises TooOld."""
-        after = self.store.revision() if since is None else since
+        return self._changes(prefix, self.store.revision() if since is None else since, seconds)
+
+    def _changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
         while True:
             try:
                 changes, after = self.records.changes(after, *span(prefix), seconds)
@@ -140,7 +145,7 @@ class Member:
         """Add a member, and return the invitation with which it opens its directory. It votes once it has caught up.
         Raises ValueError if the name is taken, NoLeader."""
         try:
-            return self.store.add_member(name, address)
+            return self.store.add_member(name, _numeric(address))
         except RuntimeError as cause:
             raise NoLeader(str(cause)) from None
 
@@ -175,7 +180,13 @@ class Member:
 
 def restore(path: Path, saved: Path, name: str, address: str) -> None:
     """Make an empty directory the first member of a new group, with the data from `Member.save`. Raises OSError."""
-    _core.Store.restore(path, saved, name, address)
+    _core.Store.restore(path, saved, name, _numeric(address))
+
+
+def _numeric(address: str) -> str:
+    """Members know each other by IP address. `localhost` is the one name that never changes its meaning."""
+    host, _, port = address.rpartition(":")
+    return f"127.0.0.1:{port}" if host == "localhost" else address
 
 
 def span(prefix: str) -> tuple[bytes, bytes]:

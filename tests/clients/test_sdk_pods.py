@@ -92,6 +92,16 @@ def test_a_port_of_a_pod_is_one_of_this_machine(client: SyncClient) -> None:
         assert echo.makefile("rb").read(14_000) == b"there and back" * 1000
 
 
+def test_a_service_stands_for_its_pod(client: SyncClient) -> None:
+    client.patch("pod/talk", {"metadata": {"labels": {"app": "talk"}}})
+    spec = {"selector": {"app": "talk"}, "ports": [{"port": 80, "targetPort": 8080}]}
+    client.apply({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "front"}, "spec": spec})
+    assert client.exec("svc/front", ["hostname"]).stdout == "talk\n"
+    assert "up" in client.logs("svc/front").splitlines()
+    with client.port_forward("svc/front", 80) as port:
+        assert urllib.request.urlopen(f"http://127.0.0.1:{port}/", timeout=10).read() == b"page\n"
+
+
 def test_files_are_copied_both_ways(client: SyncClient, tmp_path: Path) -> None:
     folder = tmp_path / "from"
     (folder / "deep").mkdir(parents=True)

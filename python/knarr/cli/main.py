@@ -7,6 +7,7 @@ Imports only what every command needs: `knarr get pods` should take no longer th
 
 from __future__ import annotations
 
+import io
 import os
 import sys
 from pathlib import Path
@@ -20,6 +21,7 @@ def main() -> None:
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
     if name.startswith("kubectl") or kubectl.is_command(arguments):
+        write_utf8()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
         sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
 
@@ -45,6 +47,13 @@ def local_kubeconfig() -> Path:
         return Path(resolved(None)) / "admin.conf"
     except Refusal as refusal:
         sys.exit(refusal.text())
+
+
+def write_utf8() -> None:
+    """Like kubectl, whatever the locale. Bytes of an argument that are not UTF-8 are written unchanged."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="surrogateescape")
 
 
 def open_standard_files() -> None:

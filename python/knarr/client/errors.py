@@ -10,6 +10,10 @@ import json
 from typing import Any
 
 
+class InputError(ValueError):
+    """A mistake that is detected without the server. The message says what to write instead."""
+
+
 class ApiError(Exception):
     """An error response. code: HTTP status; reason: the Status reason or ""; details: Status.details or {};
     retry_after: seconds that the server asked to wait, or None."""
@@ -33,6 +37,10 @@ class ApiError(Exception):
         """Status.details.causes: dicts with reason, message and field."""
         causes: list[dict[str, Any]] = self.details.get("causes") or []
         return causes
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """For pickle and copy. The default would call the constructor with the message alone."""
+        return type(self).__new__, (type(self), *self.args), vars(self)
 
 
 class BadRequest(ApiError):

@@ -8,10 +8,13 @@ caller decides again based on what it then sees.
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import AsyncIterator, Sequence
+from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
+from weakref import WeakSet
 
 from knarr._core import Transport
 from knarr.client.errors import ApiError, ConnectionFailed, of_answer, of_status
@@ -95,13 +98,24 @@ class HttpClient:
         wire: Wire | None = None,
     ) -> None:
         self.connection = connection
-        self.transport = transport(connection, user_agent, objects)
+        self._connect = partial(transport, connection, user_agent, objects)
+        self._token = ""
+        self.transport = self._connect()
+        _clients.add(self)
         if wire is None:
             from knarr.client.looping import Looping
 
             wire = Looping()
         self.wire = wire
         self._managed = {"fieldManager": field_manager} if field_manager else None
+
+    @cached_property
+    def transport(self) -> Transport:
+        """The core's client. A forked child gets a new one at its first use."""
+        created = self._connect()
+        if self._token:
+            created.set_token(self._token)
+        return created
 
     async def __aenter__(self) -> HttpClient:
         return self
@@ -115,6 +129,7 @@ class HttpClient:
     def set_token(self, token: str) -> None:
         """Use another bearer token from the next request on."""
         self.transport.set_token(token)
+        self._token = token
 
     async def get(self, resource: Resource, name: str, namespace: str = "", *, subresource: str = "") -> Object:
         return await self.call("GET", resource.path(namespace, name, subresource))
@@ -280,6 +295,18 @@ class HttpClient:
             form="object",
         )
         return answer
+
+
+_clients: WeakSet[HttpClient] = WeakSet()
+_inherited: list[Transport | None] = []
+
+
+def _detach_from_parent() -> None:
+    """After a fork, the connections still belong to the parent, so the child must neither use nor close them."""
+    _inherited.extend(vars(client).pop("transport", None) for client in _clients)
+
+
+os.register_at_fork(after_in_child=_detach_from_parent)
 
 
 def delete_options(grace_period: int | None, propagation: str, preconditions: Preconditions) -> Object:

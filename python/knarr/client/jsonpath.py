@@ -37,6 +37,10 @@ class PathError(ValueError):
         self.values = values or []
 
 
+class OutOfBounds(PathError):
+    """An index that the list does not have."""
+
+
 class JsonPath:
     """allow_missing: a missing field is no error, but an empty result. Raises PathError."""
 
@@ -174,7 +178,7 @@ class Slice(Step):
             return []
         wrong = start if not 0 <= start < size else end - 1 if not 0 <= end <= size else None
         if wrong is not None:
-            raise PathError(f"array index out of bounds: index {wrong}, length {size}", values)
+            raise OutOfBounds(f"array index out of bounds: index {wrong}, length {size}", values)
         if start > end:
             raise PathError(f"starting index {start} is greater than ending index {end}", values)
         if self.step is not None and self.step <= 0:

@@ -19,13 +19,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from knarr.client.impersonation import Headers, impersonating
+from knarr.client.kubeconfig_file import SECTIONS, read
+from knarr.client.kubeconfig_file import ConfigError as ConfigError
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 Object = dict[str, Any]
-
-
-class ConfigError(ValueError):
-    """A kubeconfig that cannot be used. The message names the file and the reason."""
 
 
 class NoContextError(ConfigError):
@@ -134,27 +132,13 @@ def _merge(files: list[Path]) -> Object:
     under the key `""`."""
     merged: Object = {"current-context": "", "contexts": {}, "clusters": {}, "users": {}}
     for file in files:
-        document = _parse(file)
+        document = read(file)
         merged["current-context"] = merged["current-context"] or document.get("current-context") or ""
-        for section, singular in (("contexts", "context"), ("clusters", "cluster"), ("users", "user")):
+        for section, singular in SECTIONS.items():
             for entry in document.get(section) or []:
                 content = {**(entry.get(singular) or {}), "": file.parent}
                 merged[section].setdefault(entry.get("name") or "", content)
     return merged
-
-
-def _parse(file: Path) -> Object:
-    from knarr.codec import yaml_load_all
-
-    try:
-        documents = list(yaml_load_all(file.read_bytes()))
-    except ValueError as error:
-        raise ConfigError(f"{file}: not YAML: {error}") from error
-    if not documents or documents[0] is None:
-        return {}
-    if not isinstance(documents[0], dict):
-        raise ConfigError(f"{file}: not a kubeconfig")
-    return documents[0]
 
 
 def _connection(merged: Object, context: str, where: str) -> Connection:
@@ -170,9 +154,6 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
             f"{where}: user {chosen['user']!r} needs 'auth-provider', which is not supported: "
             "get a kubeconfig with an exec plugin, as kubectl wants it since 1.26"
         )
-    insecure = cluster.get("insecure-skip-tls-verify")
-    if not isinstance(insecure, bool | None):
-        raise ConfigError(f"{where}: insecure-skip-tls-verify must be true or false without quotes, not {insecure!r}")
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
     return Connection(
@@ -183,14 +164,20 @@ def _connection(merged: Object, context: str, where: str) -> Connection:
         token=user.get("token") or "",
         token_file=str(user[""] / user["tokenFile"]) if user.get("tokenFile") else "",
         server_name=cluster.get("tls-server-name") or "",
-        insecure=bool(insecure),
+        insecure=bool(cluster.get("insecure-skip-tls-verify")),
         namespace=chosen.get("namespace") or "default",
         basic=basic,
-        exec=_plugin(user, cluster, server) if user.get("exec") else None,
+        exec=_plugin(user, cluster, server) if user.get("exec") and not _has_credentials(user) else None,
         files=_files(user),
         proxy=cluster.get("proxy-url") or _proxy_of_environment(server),
         headers=_impersonation(user, f"{where}: user {chosen.get('user')!r}"),
     )
+
+
+def _has_credentials(user: Object) -> bool:
+    """Static credentials win over an exec plugin, as in client-go."""
+    has_pair = all(user.get(name) or user.get(f"{name}-data") for name in ("client-certificate", "client-key"))
+    return has_pair or any(user.get(name) for name in ("token", "tokenFile", "username"))
 
 
 def _impersonation(user: Object, where: str) -> Headers:

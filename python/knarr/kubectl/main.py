@@ -15,7 +15,7 @@ from difflib import get_close_matches
 from types import ModuleType
 from typing import Final
 
-from knarr.client.errors import ApiError
+from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kubectl import commands
 from knarr.kubectl.command import Command
@@ -59,7 +59,7 @@ def main(
         return 0
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
-    except (CommandError, ApiError, ConfigError, Several, OSError) as error:
+    except (CommandError, InputError, ApiError, ConfigError, Several, OSError) as error:
         sys.stdout.flush()
         said = text(error)
         print(said, end="" if said.endswith("\n") else "\n", file=sys.stderr)

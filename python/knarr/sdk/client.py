@@ -12,17 +12,22 @@ kubeconfig), "*" all namespaces.
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar, overload
 
 from knarr._core import check
-from knarr.client.errors import ApiError, ConnectionFailed, Expired, NotFound
-from knarr.client.http import HttpClient
+from knarr.client import workloads
+from knarr.client.errors import ApiError, Expired, Forbidden, NotFound
+from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import PatchBody, PatchType
+from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, selector
 from knarr.sdk.objects import InputError, Object, read, wrap
@@ -38,11 +43,10 @@ K = TypeVar("K", bound=Object)
 Selector = str | Mapping[str, Any] | None
 Items = list[Any]
 Manifest = Any
-"""A dict, a list of them, a YAML text, or a Path."""
+"""A dict, a list of them, a YAML text, or the Path of a file or directory."""
 
-_PAGE: Final = 500
-_LOST_MAX: Final = 30.0  # seconds for which a watch tries to reconnect
-_RETRY: Final = 0.5  # seconds between two attempts
+PAGE: Final = 500
+_PREREQUISITE_SECONDS: Final = 60.0  # for the kind of a new CRD, a new namespace's ServiceAccount, a workload's pod
 
 
 class Event(NamedTuple):
@@ -121,7 +125,7 @@ class Client:
         *,
         labels: Selector = None,
         fields: Selector = None,
-        page: int = _PAGE,
+        page: int = PAGE,
     ) -> Listing[K]: ...
     @overload
     def list(
@@ -131,7 +135,7 @@ class Client:
         *,
         labels: Selector = None,
         fields: Selector = None,
-        page: int = _PAGE,
+        page: int = PAGE,
     ) -> Listing[Any]: ...
     def list(
         self,
@@ -140,7 +144,7 @@ class Client:
         *,
         labels: Selector = None,
         fields: Selector = None,
-        page: int = _PAGE,
+        page: int = PAGE,
     ) -> Listing[Any]:
         """`await` returns the complete list; `async for` keeps only one page in memory."""
 
@@ -184,41 +188,24 @@ class Client:
         """Yields the existing objects as ADDED, then every change, for `timeout` seconds or forever. since: a
         resourceVersion; yields only later changes. If the server goes away, the watch reconnects for up to half a
         minute, and misses nothing. Raises Expired if the server no longer has the changes since then."""
-        end = time.monotonic() + timeout if timeout is not None else None
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
         resource = (await self._kinds.find(kind)).resource
         area = self._kinds.area(resource, namespace)
         revision = since
         if not since:
-            async for items, listed in self._pages(kind, namespace, labels, fields, _PAGE):
+            async for items, listed in self._pages(kind, namespace, labels, fields, PAGE):
                 revision = listed
                 for item in items:
                     yield Event("ADDED", item)
-        lost: float | None = None
-        while end is None or time.monotonic() < end:
-            try:
-                async for event in self._http.watch(
-                    resource,
-                    area,
-                    resource_version=revision,
-                    label_selector=selector(labels),
-                    field_selector=selector(fields),
-                    timeout_seconds=None if end is None else end - time.monotonic() + 0.5,
-                ):
-                    lost = None
-                    revision = event.object["metadata"]["resourceVersion"]
-                    if event.type != "BOOKMARK":
-                        yield Event(event.type, event.object)
-            except ConnectionFailed:
-                lost = lost or time.monotonic()
-                if time.monotonic() - lost > _LOST_MAX:
-                    raise
-                await self._http.wire.sleep(_RETRY)
-            except Expired as error:
-                message = (
-                    f"changes of {resource.plural} since {revision} are no longer available: "
-                    "start a new watch, or use informer()"
-                )
-                raise Expired(error.code, error.reason, message, error.details) from None
+        events = changes(
+            self._http, resource, area, revision, labels=selector(labels), fields=selector(fields), deadline=deadline
+        )
+        try:
+            async for event in events:
+                yield Event(*event)
+        except Expired as error:
+            message = f"{error.message}: start a new watch, or use informer()"
+            raise Expired(error.code, error.reason, message, error.details) from None
 
     async def wait(
         self,
@@ -233,32 +220,17 @@ class Client:
         there = condition != "delete"
         test = parse(condition) if condition not in ("create", "delete") else lambda _: there
         found = await self._kinds.target(target, "", namespace)
-        last, revision = None, ""
-        try:
-            last = await self._http.get(found.resource, found.name, found.namespace)
-            revision = last["metadata"]["resourceVersion"]
-            if test(last):
+        last = None
+        async for state in states(self._http, found.resource, found.namespace, found.name, timeout):
+            if state is not None:
+                last = state
+                if test(state):
+                    return state
+            elif condition == "delete":
                 return last
-        except NotFound:
-            if condition == "delete":
-                return None
-            if condition != "create":
-                raise
-        changes = self.watch(
-            found.resource,
-            found.namespace or None,
-            fields={"metadata.name": found.name},
-            since=revision,
-            timeout=timeout,
-        )
-        async for event in changes:
-            last = event.object
-            if event.type == "DELETED":
-                if condition == "delete":
-                    return last
-                raise NotFound(404, "NotFound", f"{found} was deleted while waiting for it")
-            if test(last):
-                return last
+            elif condition != "create":
+                why = "does not exist" if last is None else "was deleted while waiting for it"
+                raise NotFound(404, "NotFound", f"{found} {why}", {"kind": found.resource.plural, "name": found.name})
         wanted = condition if isinstance(condition, str) else getattr(condition, "__name__", "the condition")
         raise WaitTimeout(f"{found}: no {wanted} within {timeout:g} s: {why_not(last)}", last)
 
@@ -282,7 +254,7 @@ class Client:
 
     async def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
         """Create objects; returns one object, or a list for several. Raises AlreadyExists, Invalid."""
-        return await self._each(what, namespace, lambda item, target: self._create(item, target, dry_run))
+        return await self._each(what, namespace, dry_run, lambda item, target: self._create(item, target, dry_run))
 
     async def _create(self, item: Object, target: Target, dry_run: bool) -> Any:
         path = target.resource.path(target.namespace)
@@ -297,9 +269,10 @@ class Client:
         async def one(item: Object, target: Target) -> Any:
             params = self._params(dry_run) | {"force": "true" if force else "false"}
             path = target.resource.path(target.namespace, target.name)
-            return await self._http.call("PATCH", path, params, item, "application/apply-patch+yaml")
+            meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
+            return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
 
-        return await self._each(what, namespace, one)
+        return await self._each(what, namespace, dry_run, one)
 
     async def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
         """Replace an object that you have read and changed. Raises Conflict if somebody else changed it meanwhile."""
@@ -322,9 +295,8 @@ class Client:
         if isinstance(patch, list) != (type == "json"):
             raise InputError("type='json' needs a list of operations; all other types need an object")
         found = await self._kinds.target(target, "", namespace)
-        content = {"json": "json-patch", "merge": "merge-patch", "strategic": "strategic-merge-patch"}[type]
         path = found.resource.path(found.namespace, found.name, subresource)
-        return await self._http.call("PATCH", path, self._params(dry_run), patch, f"application/{content}+json")
+        return await self._http.call("PATCH", path, self._params(dry_run), patch, PATCH_TYPES[type])
 
     async def delete(
         self,
@@ -336,15 +308,17 @@ class Client:
         propagation: Literal["", "Background", "Foreground", "Orphan"] = "",
         missing_ok: bool = False,
     ) -> None:
-        """Delete one object; `wait(target, "delete")` waits until it is gone. Raises NotFound, unless missing_ok."""
-        found = await self._kinds.target(target, name, namespace)
-        try:
-            await self._http.delete(
-                found.resource, found.name, found.namespace, grace_period=grace_period, propagation=propagation
-            )
-        except NotFound:
-            if not missing_ok:
-                raise
+        """Delete one object, or those in a Path; `wait(target, "delete")` waits until one is gone. Raises NotFound,
+        unless missing_ok."""
+        items = sorted(read(target), key=_is_prerequisite) if isinstance(target, Path) else [target]
+        for found in [await self._kinds.target(item, name, namespace) for item in items]:
+            try:
+                await self._http.delete(
+                    found.resource, found.name, found.namespace, grace_period=grace_period, propagation=propagation
+                )
+            except NotFound:
+                if not missing_ok:
+                    raise
 
     async def scale(self, target: Any, replicas: int, *, namespace: str | None = None) -> None:
         """Set the number of replicas, for any kind with a scale subresource."""
@@ -380,11 +354,17 @@ class Client:
             raise InputError(wrong)
         return found
 
-    async def _each(self, what: Manifest, namespace: str | None, write: Callable[[Object, Target], Any]) -> Any:
-        """Check all of them first, then write one after the other."""
+    async def _each(
+        self, what: Manifest, namespace: str | None, dry_run: bool, write: Callable[[Object, Target], Any]
+    ) -> Any:
+        """Check all of them first, then write one after the other, beginning with namespaces and CRDs."""
         items = [self._checked(item) for item in read(what)]
-        done = []
-        for item in items:
+        if not items and isinstance(what, Path):
+            raise InputError(f"{what} contains no objects")
+        results: dict[int, Any] = {}
+        prerequisites: Items = []
+        for index, item in sorted(enumerate(items), key=lambda pair: not _is_prerequisite(pair[1])):
+            await self._wait_for_kind(item, prerequisites)
             resource = (await self._kinds.find(item)).resource
             meta = item.get("metadata") or {}
             if namespace and meta.get("namespace") not in (None, "", namespace):
@@ -394,10 +374,43 @@ class Client:
             if not meta.get("name") and not meta.get("generateName"):
                 raise InputError(f"this {item.kind} has no metadata.name")
             area = self._kinds.namespace(resource, namespace or meta.get("namespace"))
-            done.append(await write(item, Target(resource, area, meta.get("name") or "")))
+            if resource == workloads.PODS and any(each.metadata.name == area for each in prerequisites):
+                await self._wait_for_account(item, area)
+            results[index] = await write(item, Target(resource, area, meta.get("name") or ""))
+            if _is_prerequisite(item) and not dry_run:
+                prerequisites.append(results[index])
+        done = [results[index] for index in range(len(items))]
         return done if len(done) != 1 or isinstance(what, list) else done[0]
 
+    async def _wait_for_kind(self, item: Object, prerequisites: Items) -> None:
+        """If one of these CRDs defines the object's kind, wait until the server serves it."""
+        for crd in prerequisites:
+            if crd.kind == "Namespace" or crd.spec.names.kind != item.kind:
+                continue
+            if any(f"{crd.spec.group}/{each.name}" == item.apiVersion and each.served for each in crd.spec.versions):
+                await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
+
+    async def _wait_for_account(self, pod: Object, namespace: str) -> None:
+        """A pod is rejected until a controller has created the default ServiceAccount of its new namespace."""
+        if (pod.get("spec") or {}).get("serviceAccountName") in (None, "", "default"):
+            with suppress(WaitTimeout, Forbidden):  # the server decides about the pod
+                await self.wait("serviceaccount/default", "create", namespace=namespace, timeout=_PREREQUISITE_SECONDS)
+
     # ---- pods ----
+
+    async def _pod(
+        self, target: Any, namespace: str | None, order: workloads.Order = workloads.by_activity
+    ) -> tuple[Target, Any, Any]:
+        """The pod that a target stands for. For a workload or Service, also returns that object and the pod's."""
+        found = await self._kinds.target(target, "", namespace, "pod")
+        if found.resource == workloads.PODS:
+            return found, None, None
+        owner = await self._http.get(found.resource, found.name, found.namespace)
+        labels = workloads.selector_of(owner)
+        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, _PREREQUISITE_SECONDS)
+        if not pods:
+            raise WaitTimeout(f"{found}: no pod within {_PREREQUISITE_SECONDS:g} s", owner)
+        return Target(workloads.PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
 
     def logs(
         self,
@@ -423,9 +436,11 @@ class Client:
         }
 
         async def chunks() -> AsyncGenerator[bytes, None]:
-            found = await self._kinds.target(pod, "", namespace, "pod")
+            found, _, chosen = await self._pod(pod, namespace, workloads.by_logging)
             path = found.resource.path(found.namespace, found.name, "log")
             params = {key: value for key, value in given.items() if value}
+            if chosen is not None:
+                params.setdefault("container", workloads.default_container(chosen, None))
             async for chunk in self._http.stream(path, params=params, accept="*/*"):
                 yield chunk
 
@@ -469,10 +484,11 @@ class Client:
         tty: bool,
     ) -> Command:
         async def begin() -> Session:
-            found = await self._kinds.target(pod, "", namespace, "pod")
+            found, _, chosen = await self._pod(pod, namespace)
             path = found.resource.path(found.namespace, found.name, subresource)
+            name = container or (workloads.default_container(chosen, None) if chosen is not None else "")
             interactive = stdin not in (None, False)
-            return await open_session(self._http, path, container, words, stdin=interactive, tty=tty)
+            return await open_session(self._http, path, name, words, stdin=interactive, tty=tty)
 
         return Command(begin, stdin if isinstance(stdin, str | bytes) else None)
 
@@ -481,7 +497,14 @@ class Client:
         127.0.0.1."""
         from knarr.sdk.forward import Forward
 
-        return Forward(self._http, lambda: self._kinds.target(pod, "", namespace, "pod"), port, local_port)
+        async def resolve() -> Target:
+            found, owner, chosen = await self._pod(pod, namespace)
+            if owner is not None and owner.kind == "Service":
+                forward.remote_port = workloads.target_port(owner, port, chosen)
+            return found
+
+        forward = Forward(self._http, resolve, port, local_port)
+        return forward
 
     async def cp(
         self,
@@ -495,6 +518,12 @@ class Client:
         from knarr.sdk.copy import copy
 
         await copy(self, source, to, container, namespace)
+
+
+def _is_prerequisite(item: Object) -> bool:
+    """Whether other objects may need this one to exist."""
+    group = item.apiVersion.rpartition("/")[0]
+    return (group, item.kind) in (("", "Namespace"), ("apiextensions.k8s.io", "CustomResourceDefinition"))
 
 
 __all__ = ["ApiError", "Client", "Event", "InputError", "WaitTimeout"]

@@ -15,14 +15,14 @@ class Forward:
     def __init__(self, http: HttpClient, target: Callable[[], Awaitable[Target]], port: int, local_port: int) -> None:
         self._http = http
         self._target = target
-        self._remote = port
+        self.remote_port = port
         self._local = local_port
         self._listener: Any = None
         self.port = 0
 
     async def __aenter__(self) -> int:
         found = await self._target()
-        path = f"{found.resource.path(found.namespace, found.name, 'portforward')}?ports={self._remote}"
+        path = f"{found.resource.path(found.namespace, found.name, 'portforward')}?ports={self.remote_port}"
         self._listener = await self._http.wire.do(self._http.transport.forward, path, self._local)
         port: int = self._listener.port
         self.port = port

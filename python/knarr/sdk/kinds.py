@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
@@ -12,6 +13,7 @@ from knarr.client.protocol import Resource
 from knarr.sdk.objects import InputError, Object
 
 ALL: Final = "*"
+_POLL_SECONDS: Final = 0.05
 
 
 class Target(NamedTuple):
@@ -58,6 +60,18 @@ class Kinds:
             raise InputError(f"the server has no kind {word!r}{self._near(word)}")
         self._found[word] = found
         return found
+
+    async def wait_for(self, item: Mapping[str, Any], seconds: float) -> None:
+        """Wait until the server has the kind of an object. Raises InputError if the time runs out."""
+        deadline = time.monotonic() + seconds
+        while True:
+            try:
+                await self.find(item)
+                return
+            except InputError:
+                if time.monotonic() > deadline:
+                    raise
+            await self._client.wire.sleep(_POLL_SECONDS)
 
     def _near(self, word: str) -> str:
         if "/" in word:

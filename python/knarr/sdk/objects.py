@@ -6,11 +6,13 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from yaml.nodes import Node
+from yaml.representer import Representer, SafeRepresenter
+
+from knarr.client.documents import SUFFIXES, documents, flatten, manifest_files
+from knarr.client.errors import ApiError
+from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import nearest
-
-
-class InputError(ValueError):
-    """A mistake that is detected without the server. The message says what to write instead."""
 
 
 class Object(dict[str, Any]):
@@ -71,16 +73,18 @@ def wrap(value: Any) -> Any:
 
 
 def read(what: Any) -> list[Object]:
-    """The objects in a mapping, a list of them, a YAML text with any number of documents, or a file (Path). Lists of
-    kind List are unpacked."""
+    """The objects in a mapping, a list of them, a YAML text with any number of documents, or a Path: a file or a
+    directory of manifests. Lists of kind List are unpacked."""
     if isinstance(what, Path):
         try:
-            return _documents(what.read_bytes(), str(what))
+            path = what.expanduser()
+            files = manifest_files(path) if path.is_dir() else [path]
+            return [each for file in files for each in _documents(file.read_bytes(), str(file))]
         except OSError as error:
-            raise InputError(f"{what}: {error.strerror}") from None
+            raise InputError(f"{error.filename or what}: {error.strerror}") from None
     if isinstance(what, str | bytes):
         text = what if isinstance(what, str) else what.decode(errors="replace")
-        if "\n" not in text and text.endswith((".yaml", ".yml", ".json")):
+        if "\n" not in text and text.endswith(SUFFIXES):
             raise InputError(f"{text!r} is parsed as YAML; for a file, write Path({text!r})")
         return _documents(what, "the YAML")
     if isinstance(what, Mapping):
@@ -91,22 +95,36 @@ def read(what: Any) -> list[Object]:
 
 
 def _documents(text: str | bytes, where: str) -> list[Object]:
-    from knarr.codec import yaml_load_all
-
     try:
-        documents = yaml_load_all(text)
+        parsed = list(documents(text))
     except ValueError as error:
         raise InputError(f"{where}: {error}") from None
-    return [each for n, document in enumerate(documents, 1) for each in _opened(document, f"{where}, document {n}")]
+    return [each for n, document in enumerate(parsed, 1) for each in _opened(document, f"{where}, document {n}")]
 
 
-def _opened(item: Any, where: str) -> list[Object]:
-    if not isinstance(item, Mapping):
-        raise InputError(f"{where}: an object has fields, this is {type(item).__name__}")
-    for name in ("apiVersion", "kind"):
-        if not isinstance(item.get(name), str) or not item[name]:
-            raise InputError(f"{where}: {name} is missing")
-    if item["kind"].endswith("List") and isinstance(item.get("items"), list):
-        return [each for member in item["items"] for each in _opened(member, where)]
-    found: Object = wrap(dict(item))
-    return [found]
+def _opened(document: Any, where: str) -> list[Object]:
+    items = list(flatten(document))
+    for item in items:
+        if not isinstance(item, Mapping):
+            raise InputError(f"{where}: an object has fields, this is {type(item).__name__}")
+        for name in ("apiVersion", "kind"):
+            if not isinstance(item.get(name), str) or not item[name]:
+                raise InputError(f"{where}: {name} is missing")
+        meta = item.get("metadata") or {}
+        if not isinstance(meta, Mapping):
+            raise InputError(f"{where}: metadata must be an object, not {meta!r:.40}")
+        for name in ("name", "namespace"):
+            if not isinstance(meta.get(name) or "", str):
+                raise InputError(f"{where}: metadata.{name} must be a string, not {meta[name]!r:.40}: put it in quotes")
+    return [wrap(dict(item)) for item in items]
+
+
+def _represent_error(dumper: SafeRepresenter, error: ApiError) -> Node:
+    status = {"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": error.code, "reason": error.reason}
+    return dumper.represent_dict(status | {"message": error.message, "details": error.details})
+
+
+# PyYAML dumps an Object as a plain mapping, and an error as its Status.
+for _representer in (SafeRepresenter, Representer):
+    _representer.add_multi_representer(Object, SafeRepresenter.represent_dict)
+    _representer.add_multi_representer(ApiError, _represent_error)

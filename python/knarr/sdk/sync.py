@@ -6,10 +6,11 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Generic, Literal, Protocol, TypeVar, overload
 
+from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.client.protocol import PatchBody, PatchType
+from knarr.client.protocol import Params, PatchBody, PatchType
 from knarr.client.wire import Blocking, Wire, each, finish
-from knarr.sdk.client import Client, Event, K, Manifest, Selector
+from knarr.sdk.client import PAGE, Client, Event, K, Manifest, Selector
 from knarr.sdk.informer import Index, SyncInformer
 from knarr.sdk.streams import Ended, Session
 from knarr.sdk.wait import Condition
@@ -70,6 +71,29 @@ class SyncSession:
         return self._session.exit_code
 
 
+class SyncHttp:
+    """Requests to any path, like `HttpClient` without `await`."""
+
+    def __init__(self, http: HttpClient) -> None:
+        self._http = http
+
+    def request(self, method: str, path: str, **options: Any) -> bytes:
+        return finish(self._http.request(method, path, **options))
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        params: Params | None = None,
+        body: object = None,
+        content_type: str = "application/json",
+    ) -> Any:
+        return finish(self._http.call(method, path, params, body, content_type))
+
+    def stream(self, path: str, **options: Any) -> Iterator[bytes]:
+        return each(self._http.stream(path, **options))
+
+
 class SyncClient:
     """See `Client`, which documents each method."""
 
@@ -88,6 +112,7 @@ class SyncClient:
         self._make = make
         self._client = make(Blocking())
         self.namespace = self._client.namespace
+        self.http = SyncHttp(self._client.http)
 
     def __enter__(self) -> SyncClient:
         return self
@@ -242,5 +267,6 @@ class SyncClient:
         *,
         labels: Selector = None,
         fields: Selector = None,
+        page: int = PAGE,
     ) -> Items:
-        return finish(self._client.list(kind, namespace, labels=labels, fields=fields)._all())
+        return finish(self._client.list(kind, namespace, labels=labels, fields=fields, page=page)._all())

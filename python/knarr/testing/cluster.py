@@ -33,6 +33,7 @@ from knarr.cluster import kubeconfig, pki
 from knarr.cluster.config import Config
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
+from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
 from knarr.kits.certificates import Leaf
@@ -64,7 +65,7 @@ class Cluster:
     None for all. Use it in a `with` block, or call start() and stop()."""
 
     def __init__(
-        self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str, ...] | None = None
+        self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str | Controller, ...] | None = None
     ) -> None:
         self._folder = Path(folder) if folder is not None else None
         self._controllers = controllers
@@ -115,12 +116,14 @@ class Cluster:
     @property
     def client(self) -> SyncClient:
         """A synchronous client with this cluster's administrator as its user."""
+        self._running()
         if not self._clients:
             self._clients.append(SyncClient(self.kubeconfig))
         return self._clients[0]
 
     def connect(self) -> Client:
         """An asynchronous client, which the caller must close."""
+        self._running()
         return Client(self.kubeconfig)
 
     def add_nodes(self, count: int, *, cpu: int | str = 8, memory: str = "32Gi", pods: int = 110) -> list[str]:
@@ -247,4 +250,4 @@ def in_memory() -> Any:
         yield Path(folder)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-        watcher.communicate()
+        watcher.communicate(b"\n")  # a forked child may keep the pipe open

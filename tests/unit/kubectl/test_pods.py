@@ -5,8 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from knarr.client.workloads import by_activity, by_logging, selector_of, written
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.workloads.pods import by_activity, by_logging, container_to_use, selector_of, written
+from knarr.kubectl.workloads.pods import container_to_use
 
 
 def pod(name: str, *, phase: str = "Running", ready: str = "", restarts: int = 0, node: str = "n") -> dict[str, Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from knarr.client.errors import InputError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.remote.ports import Port, addresses, forwarded
 
@@ -63,7 +64,7 @@ def test_ports_of_a_service_mean_those_behind_it(word: str, port: Port) -> None:
     ],
 )
 def test_wrong_ports(word: str, item: dict[str, object], why: str) -> None:
-    with pytest.raises(CommandError, match=why):
+    with pytest.raises((CommandError, InputError), match=why):
         forwarded([word], item, POD)
 
 

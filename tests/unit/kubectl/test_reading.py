@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from knarr.client.errors import InputError
 from knarr.kubectl.commands.wait import condition
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.explain.openapi_v3 import Explainer, wrapped
@@ -68,5 +69,5 @@ def test_condition(text: str, met: bool) -> None:
 
 @pytest.mark.parametrize("text", ["nonsense", "jsonpath={.a}=", "jsonpath={.a}=b=c", "jsonpath="])
 def test_wrong_condition(text: str) -> None:
-    with pytest.raises(CommandError):
+    with pytest.raises((CommandError, InputError)):
         condition(text)

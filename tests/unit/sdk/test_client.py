@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import pickle
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+import yaml
 from knarr import Client
 from knarr.client import Conflict, ConnectionFailed, Invalid, NotFound
 from knarr.client.kubeconfig import ConfigError, Connection
@@ -73,6 +75,8 @@ def test_manifests_are_read_from_everything(tmp_path: Path) -> None:
         ({"kind": "A"}, "apiVersion is missing"),
         ("kind: A\napiVersion: v1\n---\n- 1\n", "document 2"),
         (7, "not int"),
+        ("kind: A\napiVersion: v1\nmetadata:\n  name:a", "metadata must be an object"),
+        ("kind: A\napiVersion: v1\nmetadata: {name: 123}", "metadata.name must be a string"),
     ):
         with pytest.raises(InputError, match=words):
             read(wrong)
@@ -86,6 +90,59 @@ def test_what_can_be_waited_for() -> None:
         assert not parse(bad)(item), bad
     with pytest.raises(InputError, match="did you mean 'condition=Ready'"):
         parse("conditon=Ready")
+
+
+def test_conditions_are_those_of_kubectl() -> None:
+    status = {"observedGeneration": 1, "conditions": [{"type": "Ready", "status": "True"}]}
+    item = {"metadata": {"generation": 2, "labels": {"a.b/c": "x=y"}}, "status": status}
+    assert not parse("condition=Ready")(item), "the status describes an older spec"
+    assert parse('jsonpath={.status.conditions[?(@.type=="Ready")].status}=True')(item)
+    assert parse(r"jsonpath='{.metadata.labels.a\.b/c}'=x=y")(item)
+    assert not parse("jsonpath={.status.conditions[1].status}=True")(item)
+
+
+def test_objects_and_errors_can_be_pickled_and_dumped(client: SyncClient) -> None:
+    account = client.get("serviceaccount/default")
+    assert pickle.loads(pickle.dumps(account)).metadata.name == "default"
+    assert yaml.safe_load(yaml.safe_dump(account)) == yaml.safe_load(yaml.dump(account)) == account
+    with pytest.raises(NotFound) as caught:
+        client.get("pod/none")
+    for error in (caught.value, ConnectionFailed("down"), WaitTimeout("late", account)):
+        copy = pickle.loads(pickle.dumps(error))
+        assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
+    assert yaml.safe_load(yaml.safe_dump(caught.value))["reason"] == "NotFound"
+
+
+def test_a_directory_is_applied_with_its_crd_and_namespace_first(
+    client: SyncClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    version = {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    spec = {"group": "sdk.test", "scope": "Namespaced", "names": {"kind": "Box", "plural": "boxes"}}
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    items = [
+        {"apiVersion": "sdk.test/v1", "kind": "Box", "metadata": {"name": "a"}},
+        pod("first") | {"metadata": {"name": "first", "namespace": "sdk-new"}},
+        crd | {"metadata": {"name": "boxes.sdk.test"}, "spec": spec | {"versions": [version]}},
+        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "sdk-new"}},
+    ]
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "app").mkdir()
+    with pytest.raises(InputError, match="contains no objects"):
+        client.apply(Path("~/app"))
+    for number, item in enumerate(items):
+        (tmp_path / "app" / f"{number}.yaml").write_text(yaml.safe_dump(item), encoding="utf-16")
+    assert [item.kind for item in client.apply(Path("~/app"))] == [item["kind"] for item in items]
+    client.delete(Path("~/app"))
+    client.wait("crd/boxes.sdk.test", "delete", timeout=DEADLINE_SECONDS)
+
+
+def test_an_object_that_was_read_can_be_applied(client: SyncClient) -> None:
+    client.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "read"}, "data": {"a": "1"}})
+    settings = client.get("cm/read")
+    settings.data.a = "2"
+    assert client.apply(settings).data.a == "2"
+    with pytest.raises(Conflict):
+        client.apply(settings)
 
 
 def test_objects_live_a_life(client: SyncClient) -> None:

@@ -10,6 +10,7 @@ import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import pytest
 from knarr import Cluster
 from polling import DEADLINE_SECONDS, eventually
 
@@ -79,3 +80,8 @@ def test_advancing_a_day_fires_the_timers_that_are_due() -> None:
         created = client.create(POD).metadata.creationTimestamp
         assert datetime.fromisoformat(created) > datetime.now(UTC) + timedelta(hours=23)
         client.wait("pod/a", timeout=DEADLINE_SECONDS)
+
+
+def test_a_cluster_that_is_not_running_has_no_client() -> None:
+    with pytest.raises(RuntimeError, match="the cluster is not running"):
+        _ = Cluster().client

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from knarr import Client
-from knarr.client.wire import finish
 from knarr.codec import yaml_dump, yaml_load_all
 from knarr.operators import roles
 from polling import DEADLINE_SECONDS
@@ -91,7 +90,7 @@ def test_the_operator_works_and_may_do_what_it_declares(knarr_cluster: Cluster, 
         client.apply(roles(defined["TEAMS"]))
         request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
         path = "/api/v1/namespaces/default/serviceaccounts/teams/token"
-        token = finish(client._client.http.call("POST", path, None, request))["status"]["token"]
+        token = client.http.call("POST", path, None, request)["status"]["token"]
         (tmp_path / "config").write_text(with_token(Path(kubeconfig), token))
         shop = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop-team", "labels": {"team": "red"}}}
         client.apply(shop)

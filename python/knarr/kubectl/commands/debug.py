@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from knarr.client.errors import NotFound
+from knarr.client.workloads import container_named
 from knarr.kits.references import is_reference
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError
@@ -16,7 +17,7 @@ from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, container_named, lookup
+from knarr.kubectl.workloads.pods import CONTAINER, lookup
 
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")

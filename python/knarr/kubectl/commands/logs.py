@@ -10,22 +10,14 @@ from typing import Final, NamedTuple
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.wire import each
+from knarr.client.workloads import DEFAULT_CONTAINER, by_logging, container_named, first_container
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.remote.streams import put
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import (
-    CONTAINER,
-    DEFAULT_CONTAINER,
-    by_logging,
-    container_named,
-    first_container,
-    lookup,
-    pods_of,
-    running_timeout,
-)
+from knarr.kubectl.workloads.pods import CONTAINER, lookup, pods_of, running_timeout
 
 _USAGE: Final = "logs [-f] [-p] (POD | TYPE/NAME) [-c CONTAINER]"
 _SELECTOR_TAIL: Final = 10  # lines of each container that a selector finds

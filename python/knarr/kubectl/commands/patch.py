@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from knarr.client.documents import documents as documents_in
+from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError
-from knarr.codec import YamlError, json_loads, yaml_load_all
+from knarr.codec import YamlError, json_loads
 from knarr.kubectl import merging
 from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.apply.patch_schema import schema
@@ -82,14 +84,14 @@ def _check(line: Line, how: str) -> None:
 def _body(session: Session, flags: Flags) -> Any:
     """The patch, from JSON or YAML. JSON is sent as it is, because the server explains mistakes in it."""
     try:
-        text = session.read_file(flags.patch_file) if flags.patch_file else flags.patch.encode()
+        text = to_utf8(session.read_file(flags.patch_file) if flags.patch_file else flags.patch)
     except OSError as error:
         why = f"open {flags.patch_file}: {(error.strerror or '').lower()}"
         raise CommandError(f"unable to read patch file: {why}") from None
     if text.lstrip().startswith(b"{"):
         return text
     try:
-        return next(iter(yaml_load_all(text)), None)
+        return next(documents_in(text), None)
     except YamlError as error:
         raise CommandError(f'unable to parse "{flags.patch}": {error}') from None
 

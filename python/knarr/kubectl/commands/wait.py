@@ -6,12 +6,10 @@ Source: kubectl `pkg/cmd/wait`.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from typing import Final
 
-from knarr.client.errors import ApiError, NotFound
-from knarr.client.jsonpath import JsonPath, PathError, relaxed
-from knarr.kits.gofmt import plain
+from knarr.client.conditions import VALUE_SEPARATOR, Test, parse_condition
+from knarr.client.errors import ApiError, InputError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -24,8 +22,6 @@ _WEEK: Final = 7 * 24 * 3600.0
 _AT_ONCE: Final = 0.001  # look once
 _POLL: Final = 0.5  # seconds between two looks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
-
-Test = Callable[[Object], bool]
 
 
 def _wait(session: Session, line: Line) -> None:
@@ -48,7 +44,7 @@ def _wait(session: Session, line: Line) -> None:
                     show(item.object)
                 else:
                     show(item.object if test is None else _until(session, item, test, end))
-        except (ApiError, CommandError) as error:
+        except (ApiError, CommandError, InputError) as error:
             if word != "delete" or not isinstance(error, NotFound):
                 errors.append(error)
     if not count and not errors and word != "delete":
@@ -56,59 +52,18 @@ def _wait(session: Session, line: Line) -> None:
     raise_all(errors)
 
 
-# ---- conditions ----
-
-
 def condition(text: str) -> Test:
-    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`. Raises CommandError."""
-    word, _, rest = text.partition("=")
-    if word == "condition":
-        kind, equals, status = rest.partition("=")
-        return lambda item: _has_condition(item, kind.casefold(), (status if equals else "true").casefold())
-    if word != "jsonpath":
+    """The test for the value of --for. Raises CommandError, InputError."""
+    if text.startswith("jsonpath="):
+        _, *values = VALUE_SEPARATOR.split(text.removeprefix("jsonpath="))
+        if len(values) > 1:
+            raise CommandError(f"jsonpath wait format must be {_FORMAT} or {_FORMAT.rpartition('=')[0]}")
+        if values and not values[0].strip("'\""):
+            raise CommandError(f"jsonpath wait has to have a value after equal sign, like {_FORMAT}")
+    test = parse_condition(text)
+    if test is None:
         raise CommandError(f'unrecognized condition: "{text}"')
-    # a single = stands before the value, and == belongs to the path
-    path, *values = (part.replace("\0", "==") for part in rest.replace("==", "\0").split("="))
-    if len(values) > 1:
-        raise CommandError(f"jsonpath wait format must be {_FORMAT} or {_FORMAT.rpartition('=')[0]}")
-    wanted = values[0].strip("'\"") if values else None
-    if wanted == "":
-        raise CommandError(f"jsonpath wait has to have a value after equal sign, like {_FORMAT}")
-    if not path:
-        raise CommandError("jsonpath expression cannot be empty")
-    try:
-        parsed = JsonPath(relaxed(path))
-    except PathError as error:
-        raise CommandError(str(error)) from None
-    return lambda item: _has_value(item, parsed, wanted)
-
-
-def _has_condition(item: Object, kind: str, wanted: str) -> bool:
-    """A condition that is older than the object's spec does not count."""
-    status = item.get("status") or {}
-    for found in status.get("conditions") or []:
-        if found.get("type", "").casefold() == kind and "status" in found:
-            generation = item["metadata"].get("generation", 0)
-            observed = found.get("observedGeneration", status.get("observedGeneration", generation))
-            return bool(observed >= generation and found["status"].casefold() == wanted)
-    return False
-
-
-def _has_value(item: Object, path: JsonPath, wanted: str | None) -> bool:
-    """wanted None: any value."""
-    try:
-        found = path.find(item)
-    except PathError as error:
-        raise CommandError(str(error)) from None
-    if not found or not found[0]:
-        return False
-    if len(found) > 1 or len(found[0]) > 1:
-        raise CommandError(f"given jsonpath expression matches more than one {'list' if len(found) > 1 else 'value'}")
-    if wanted is None:
-        return True
-    if isinstance(found[0][0], dict | list):
-        raise CommandError("jsonpath leads to a nested object or list which is not supported")
-    return plain(found[0][0]).strip() == wanted.strip()
+    return test
 
 
 # ---- waiting ----

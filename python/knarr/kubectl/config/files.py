@@ -14,13 +14,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
-from knarr.codec import YamlError, yaml_dump, yaml_load_all
+from knarr.client import kubeconfig_file
+from knarr.client.kubeconfig_file import EXEC_FIELDS, FIELDS, SECTIONS
+from knarr.codec import yaml_dump
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Session
 
-#: The lists of a kubeconfig, and the name under which each entry has its content.
-SECTIONS: Final = {"clusters": "cluster", "contexts": "context", "users": "user"}
 #: Fields that kubectl always writes.
 _ALWAYS: Final[dict[str, Object]] = {
     "clusters": {"server": ""},
@@ -28,41 +28,6 @@ _ALWAYS: Final[dict[str, Object]] = {
     "users": {},
 }
 _EXEC: Final[Object] = {"command": "", "args": None, "env": None, "provideClusterInfo": False}
-_EXEC_FIELDS: Final[Mapping[str, Any]] = {
-    "command": str,
-    "args": list,
-    "env": list,
-    "apiVersion": str,
-    "installHint": str,
-    "provideClusterInfo": bool,
-    "interactiveMode": str,
-}
-#: The type of each field of an entry, in kubectl's order; bytes are stored as base64.
-FIELDS: Final[Mapping[str, Mapping[str, Any]]] = {
-    "clusters": {
-        "server": str,
-        "tls-server-name": str,
-        "insecure-skip-tls-verify": bool,
-        "certificate-authority": str,
-        "certificate-authority-data": bytes,
-        "proxy-url": str,
-        "disable-compression": bool,
-    },
-    "contexts": {"cluster": str, "user": str, "namespace": str},
-    "users": {
-        "client-certificate": str,
-        "client-certificate-data": bytes,
-        "client-key": str,
-        "client-key-data": bytes,
-        "token": str,
-        "tokenFile": str,
-        "as": str,
-        "as-uid": str,
-        "username": str,
-        "password": str,
-        "exec": _EXEC_FIELDS,
-    },
-}
 #: Fields with names of files, which are written relative to the kubeconfig.
 _PATHS: Final = {
     "clusters": ("certificate-authority",),
@@ -129,14 +94,9 @@ class Kubeconfigs:
 
 def _read(file: Path) -> Object:
     try:
-        documents = yaml_load_all(file.read_bytes())
+        return kubeconfig_file.read(file)
     except FileNotFoundError:
         return {}
-    except YamlError as error:
-        raise CommandError(f'error loading config file "{file}": {error}') from None
-    if documents and not isinstance(documents[0], dict | None):
-        raise CommandError(f'error loading config file "{file}": it is not a kubeconfig')
-    return (documents and documents[0]) or {}
 
 
 def _entries(document: Object) -> dict[str, dict[str, Object]]:
@@ -162,7 +122,7 @@ def _complete(section: str, content: Object) -> Object:
     """The fields in kubectl's order, with those that it always writes."""
     full = _ALWAYS[section] | {key: value for key, value in content.items() if value}
     if "exec" in full:
-        full["exec"] = _in_order(_EXEC | full["exec"], _EXEC_FIELDS)
+        full["exec"] = _in_order(_EXEC | full["exec"], EXEC_FIELDS)
     return _in_order(full, FIELDS[section])
 
 

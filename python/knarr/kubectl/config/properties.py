@@ -11,7 +11,8 @@ import binascii
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
-from knarr.kubectl.config.files import FIELDS, Kubeconfigs
+from knarr.client.kubeconfig_file import FIELDS
+from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object
 

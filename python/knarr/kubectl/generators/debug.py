@@ -14,9 +14,9 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from knarr.client.workloads import container_named
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object
-from knarr.kubectl.workloads.pods import container_named
 
 Style = Literal["ephemeral", "copy", "node"]
 

@@ -34,7 +34,7 @@ def literals(given: Iterable[str]) -> Iterator[Entry]:
         key, equals, value = source.partition("=")
         if not key or not equals:
             raise CommandError(f"invalid literal source {source}, expected key=value")
-        yield key, value.encode()
+        yield key, os.fsencode(value)
 
 
 def files(given: Iterable[str]) -> Iterator[Entry]:
@@ -99,7 +99,7 @@ def _variable(line: bytes, name: str, number: int) -> Entry | None:
     key, equals, value = text.partition("=")
     if wrong := variable(key):
         raise CommandError(f'"{key}" is not a valid key name: {";".join(wrong)}')
-    return key, (value if equals else os.environ.get(key, "")).encode()
+    return key, value.encode() if equals else os.environb.get(key.encode(), b"")
 
 
 def with_hash(item: Object, **content: object) -> str:

@@ -81,6 +81,7 @@ class Upstream:
 
     def _context(self, certificate: str) -> ssl.SSLContext:
         context = ssl.create_default_context(cadata=self._connection.ca.decode() or None)
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 would reject CAs that Go accepts
         if self._connection.insecure:
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         if certificate:

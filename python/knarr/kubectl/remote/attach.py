@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from knarr.client.errors import NotFound
+from knarr.client.workloads import default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.remote.streams import attach_or_log
 from knarr.kubectl.resource.delete import How, remove
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import default_container
 
 _ENDED = ("Succeeded", "Failed")
 

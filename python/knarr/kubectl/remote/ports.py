@@ -5,10 +5,11 @@ Source: kubectl `pkg/cmd/portforward`, `pkg/util/pod_port.go` and `service_port.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from knarr.client.workloads import container_port, container_ports, target_port
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object
 
@@ -23,7 +24,7 @@ class Port(NamedTuple):
 
 
 def forwarded(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
-    """item: what the user has named. If it is a Service, the words mean its ports. Raises CommandError."""
+    """item: what the user has named. If it is a Service, the words mean its ports. Raises CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
     return [_read(word, service, pod) for word in words]
 
@@ -48,7 +49,7 @@ def _read(word: str, service: Object | None, pod: Object) -> Port:
     if ":" in remote:
         raise CommandError(f"invalid port format '{word}'")
     remote = remote if colon else local
-    declared = service["spec"].get("ports") or [] if service else list(_container_ports(pod))
+    declared = service["spec"].get("ports") or [] if service else list(container_ports(pod))
     number = int(remote) if remote.isdecimal() else _named(remote, service, pod)
     if not remote:
         raise CommandError("remote port cannot be empty")
@@ -56,7 +57,7 @@ def _read(word: str, service: Object | None, pod: Object) -> Port:
     if protocols and "TCP" not in protocols and "UDP" in protocols:
         raise CommandError(f"UDP protocol is not supported for {remote}")
     here = _port("local", local or "0") if colon else number
-    there = _target(service, number, pod) if service else number
+    there = target_port(service, number, pod) if service else number
     return Port(here, _port("remote", str(there)))
 
 
@@ -74,36 +75,11 @@ def _port(side: str, text: str) -> int:
 
 def _named(name: str, service: Object | None, pod: Object) -> int:
     if service is None:
-        return _container_port(pod, name)
+        return container_port(pod, name)
     for port in service["spec"].get("ports") or []:
         if port.get("name", "") == name:
             return _number(port)
     raise CommandError(f"Service '{service['metadata']['name']}' does not have a named port '{name}'")
-
-
-def _target(service: Object, number: int, pod: Object) -> int:
-    """The container's port behind a port of a Service."""
-    for port in service["spec"].get("ports") or []:
-        if port["port"] != number:
-            continue
-        target = port.get("targetPort") or number
-        if service["spec"].get("clusterIP") == "None":
-            return number
-        return target if isinstance(target, int) else _container_port(pod, target)
-    raise CommandError(f"Service {service['metadata']['name']} does not have a service port {number}")
-
-
-def _container_port(pod: Object, name: str) -> int:
-    for port in _container_ports(pod):
-        if port.get("name", "") == name:
-            return _number(port)
-    raise CommandError(f"Pod '{pod['metadata']['name']}' does not have a named port '{name}'")
-
-
-def _container_ports(pod: Object) -> Iterator[Object]:
-    for kind in ("containers", "initContainers"):
-        for container in pod["spec"].get(kind) or []:
-            yield from container.get("ports") or []
 
 
 def _number(port: Object) -> int:

@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Final, TextIO
 
 from knarr.client.errors import ApiError
 from knarr.client.wire import each, finish
+from knarr.client.workloads import container_named, default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.session import Place, Session
-from knarr.kubectl.workloads.pods import container_named, default_container
 from knarr.sdk.streams import STDERR, STDOUT, CommandFailed, open_session
 
 if TYPE_CHECKING:

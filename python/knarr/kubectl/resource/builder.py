@@ -6,14 +6,15 @@ Source: cli-runtime `pkg/resource/builder.go` and `visitor.go`.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from knarr.client.discovery import Served
+from knarr.client.documents import SUFFIXES, flatten, manifest_files
+from knarr.client.documents import documents as read_documents
 from knarr.client.errors import ApiError, BadRequest, NotFound
-from knarr.codec import YamlError, yaml_load_all
+from knarr.codec import YamlError
 from knarr.kubectl.errors import CommandError, Several, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.labels import matches
@@ -28,8 +29,7 @@ FIELD_SELECTOR: Final = Flag("field-selector", "Only objects with these fields: 
 ALL: Final = Flag("all", "All objects of the kinds in the namespace.", default=False)
 ALL_NAMESPACES: Final = Flag("all-namespaces", "Objects of all namespaces.", default=False, short="A")
 
-_SEPARATOR: Final = re.compile(rb"\n---[^\n]*(?:\n|$)")
-_SUFFIXES: Final = (".json", ".yaml", ".yml")
+_JSON_TYPES: Final = {bool: "bool", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 MISSING: Final = """You must provide one or more resources by argument or filename.
 Example resource specifications include:
    '-f rsrc.yaml'
@@ -133,10 +133,11 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
     selector = flags.selector if "selector" in flags else ""
     for source, data in [file for name in flags.filename for file in _files(session, name, flags.recursive)]:
         try:
-            for document in _parsed(data):
+            for document in read_documents(data, lines_per_document=True):
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
                     _check(document, source)
-                for item in _flat(document):
+                for item in flatten(document):
+                    _check_types(item, source)
                     if not selector or matches(selector, item):
                         yield source, item
         except YamlError as error:
@@ -151,22 +152,6 @@ def _in_kubectls_words(error: YamlError) -> str:
     for bracket, end in ("[]", "{}"):
         said = said.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
     return f"error converting YAML to JSON: {said}"
-
-
-def _parsed(data: bytes) -> Iterator[Object]:
-    """The documents of a file, one by one, so that those before a mistake can be used. JSON needs no separators."""
-    if data.lstrip().startswith(b"{"):
-        decoder, text = json.JSONDecoder(), data.decode(errors="replace").strip()
-        try:
-            while text:
-                document, end = decoder.raw_decode(text)
-                yield document
-                text = text[end:].lstrip()
-            return
-        except json.JSONDecodeError:  # YAML may begin like this, too
-            data = text.encode()
-    for part in _SEPARATOR.split(data):
-        yield from yaml_load_all(part)
 
 
 def _note(error: CommandError, errors: list[Exception] | None) -> None:
@@ -200,10 +185,9 @@ def _files(session: Session, name: str, recursive: bool) -> Iterator[tuple[str, 
         raise CommandError(f'the path "{name}" does not exist')
     for each in found:
         if each.is_dir():
-            inside = sorted(each.rglob("*") if recursive else each.iterdir())
-            readable = [file for file in inside if file.is_file() and file.suffix in _SUFFIXES]
+            readable = manifest_files(each, recursive=recursive)
             if not readable:
-                raise CommandError(f"error reading [{name}]: recognized file extensions are [{' '.join(_SUFFIXES)}]")
+                raise CommandError(f"error reading [{name}]: recognized file extensions are [{' '.join(SUFFIXES)}]")
             yield from ((str(file), file.read_bytes()) for file in readable)
         else:
             yield str(each), each.read_bytes()
@@ -221,22 +205,11 @@ def _download(url: str) -> bytes:
         raise CommandError(f'unable to read URL "{url}", {error.reason}') from None
 
 
-def _flat(document: Object) -> Iterator[Object]:
-    if isinstance(document, dict) and str(document.get("kind", "")).endswith("List") and "items" in document:
-        for item in document["items"] or []:
-            yield from _flat(item)
-    else:
-        yield document
-
-
 def _located(session: Session, item: Object, source: str, *, local: bool) -> Item:
-    if not isinstance(item, dict):
-        raise CommandError(f'unable to decode "{source}": the document is not an object')
     if not item.get("kind"):
         raise CommandError(f"unable to decode \"{source}\": Object 'Kind' is missing in '{_json(item)}'")
     kind = session.kind_of(item, source)
-    meta = item.setdefault("metadata", {})
-    _check_texts(meta, source)
+    meta = item["metadata"] = item.get("metadata") or {}
     namespace = ""
     if kind.resource.namespaced and (meta.get("namespace") or not local):
         namespace = meta.get("namespace") or session.namespace
@@ -249,15 +222,27 @@ def _located(session: Session, item: Object, source: str, *, local: bool) -> Ite
     return Item(Place(kind, namespace, meta.get("name") or ""), item, source)
 
 
-def _check_texts(meta: Object, source: str) -> None:
-    """Labels such as `a: yes` and `b: 1` are no texts in YAML."""
-    kinds = {bool: "bool", int: "number", float: "number", list: "array", dict: "object"}
-    for name in ("labels", "annotations"):
-        values = (meta.get(name) or {}).values()
-        wrong = next((kinds[type(value)] for value in values if type(value) in kinds), None)
-        if wrong:
-            why = f"json: cannot unmarshal {wrong} into Go struct field ObjectMeta.metadata.{name} of type string"
+def _check_types(item: Any, source: str) -> None:
+    """The fields that kubectl reads itself. Labels such as `a: yes` and `b: 1` are not strings in YAML."""
+    if not isinstance(item, dict):
+        raise CommandError(f'unable to decode "{source}": the document is not an object')
+
+    def check(value: Any, expected: type, field: str, go_type: str) -> None:
+        if value is not None and not isinstance(value, expected):
+            why = f"json: cannot unmarshal {_JSON_TYPES[type(value)]} into Go struct field {field} of type {go_type}"
             raise CommandError(f'unable to decode "{source}": {why}')
+
+    for name in ("apiVersion", "kind"):
+        check(item.get(name), str, f"TypeMeta.{name}", "string")
+    check(item.get("metadata"), dict, "metadataOnlyObject.metadata", "v1.ObjectMeta")
+    for name, value in sorted((item.get("metadata") or {}).items()):
+        field = f"ObjectMeta.metadata.{name}"
+        if name in ("generateName", "name", "namespace", "resourceVersion", "uid"):
+            check(value, str, field, "string")
+        elif name in ("annotations", "labels"):
+            check(value, dict, field, "map[string]string")
+            for text in (value or {}).values():
+                check(text, str, field, "string")
 
 
 def _json(item: Object) -> str:

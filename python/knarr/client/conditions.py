@@ -1,0 +1,72 @@
+"""The conditions of `wait`, in the syntax of `kubectl wait --for`.
+
+Source: kubectl `pkg/cmd/wait`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from knarr.client.errors import InputError
+from knarr.client.jsonpath import JsonPath, OutOfBounds, PathError, relaxed
+from knarr.kits.gofmt import plain
+
+Test = Callable[[Mapping[str, Any]], bool]
+
+#: A single `=` comes before the value; `==` belongs to the path.
+VALUE_SEPARATOR: Final = re.compile(r"(?<![=!<>])=(?!=)")
+
+
+def parse_condition(text: str, *, await_index: bool = False) -> Test | None:
+    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. await_index: an
+    index beyond the end of a list means "not yet", instead of an error. This and the test raise InputError."""
+    word, _, rest = text.partition("=")
+    if word == "condition":
+        kind, _, status = rest.partition("=")
+        return lambda item: _has_condition(item, kind.casefold(), (status or "true").casefold())
+    if word != "jsonpath":
+        return None
+    path, *values = VALUE_SEPARATOR.split(rest, 1)
+    if not path:
+        raise InputError("jsonpath expression cannot be empty")
+    try:
+        parsed = JsonPath(relaxed(path.strip("'")))
+    except PathError as error:
+        raise InputError(str(error)) from None
+
+    def test(item: Mapping[str, Any]) -> bool:
+        try:
+            return _has_value(parsed.find(item), values[0].strip("'\"") if values else None)
+        except PathError as error:
+            if await_index and isinstance(error, OutOfBounds):
+                return False
+            raise InputError(str(error)) from None
+
+    return test
+
+
+def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
+    """A condition that is older than the object's spec does not count."""
+    status = item.get("status") or {}
+    for condition in status.get("conditions") or []:
+        if condition.get("type", "").casefold() == kind and "status" in condition:
+            generation = (item.get("metadata") or {}).get("generation", 0)
+            observed = condition.get("observedGeneration", status.get("observedGeneration", generation))
+            is_stale = isinstance(observed, int) and observed < generation  # some CRDs store a hash there
+            return not is_stale and str(condition["status"]).casefold() == expected
+    return False
+
+
+def _has_value(matches: list[list[Any]], expected: str | None) -> bool:
+    """expected None: any value."""
+    if not matches or not matches[0]:
+        return False
+    if len(matches) > 1 or len(matches[0]) > 1:
+        raise InputError(f"given jsonpath expression matches more than one {'list' if len(matches) > 1 else 'value'}")
+    if expected is None:
+        return True
+    if isinstance(matches[0][0], dict | list):
+        raise InputError("jsonpath leads to a nested object or list which is not supported")
+    return plain(matches[0][0]).strip() == expected.strip()

@@ -1,0 +1,119 @@
+"""Reads the files that users write, as kubectl does: UTF-8 or UTF-16, YAML documents or a stream of JSON objects.
+
+Source: apimachinery `pkg/util/yaml/decoder.go`, cli-runtime `pkg/resource/visitor.go`.
+"""
+
+from __future__ import annotations
+
+import codecs
+import json
+import re
+from collections.abc import Generator, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final
+
+from knarr.codec import JsonError, YamlError, json_loads, yaml_load_all
+
+SUFFIXES: Final = (".json", ".yaml", ".yml")
+_SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
+_DIRECTIVES: Final = re.compile(rb"(?:\s|[%#].*\n)*")
+
+
+def to_utf8(data: bytes | str) -> bytes:
+    """The text without a byte order mark. Windows PowerShell's `>` writes UTF-16."""
+    if isinstance(data, str):
+        data = data.encode(errors="surrogateescape")
+    elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        data = data.decode("utf-16", errors="replace").encode()
+    return data.removeprefix(codecs.BOM_UTF8)
+
+
+def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterator[Any]:
+    """The documents that are not empty, one by one, so that those before a mistake can be used. lines_per_document:
+    count the line in an error from the last `---`, as kubectl does. Raises YamlError."""
+    data = to_utf8(data)
+    if data.lstrip().startswith(b"{"):
+        data = yield from _json_stream(data)
+    line = 0
+    for index, part in enumerate(_SEPARATOR.split(data)):
+        is_first = index == line == 1  # after a `---` in the first line, which kubectl counts
+        part = part.removeprefix(codecs.BOM_UTF8)  # from `cat a.yaml separator b.yaml`
+        if not _DIRECTIVES.fullmatch(part):
+            yield from _yaml(part, int(is_first) if lines_per_document else line)
+        line += part.count(b"\n") + 1
+
+
+def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
+    """Yields the JSON values at the beginning, and returns the rest: YAML may begin with a brace, too."""
+    try:
+        yield json_loads(data)
+        return b""
+    except JsonError:
+        decoder, text, start = json.JSONDecoder(), data.decode(errors="replace").strip(), 0
+    while start < len(text):
+        try:
+            _, end = decoder.raw_decode(text, start)
+            document = json_loads(text[start:end])
+        except (ValueError, RecursionError):
+            return text[start:].encode() if start else data
+        yield document
+        start = len(text) - len(text[end:].lstrip())
+    return b""
+
+
+def _yaml(part: bytes, lines_before: int) -> list[Any]:
+    try:
+        return yaml_load_all(part)
+    except YamlError as error:
+        message = re.sub(r"(?<=line )\d+", lambda number: str(int(number[0]) + lines_before), str(error), count=1)
+        raise YamlError(message) from None
+
+
+def line_of(data: bytes, path: Sequence[str | int]) -> int:
+    """The line of a field of the first document, or of the nearest parent that is found. For error messages."""
+    import yaml  # the core's values have no positions
+
+    try:
+        node = next(yaml.compose_all(to_utf8(data), yaml.SafeLoader))
+    except (yaml.YAMLError, StopIteration, RecursionError):
+        return 1
+    line: int = node.start_mark.line
+    for step in path:
+        if isinstance(node, yaml.MappingNode):
+            children = {key.value: (key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode)}
+        elif isinstance(node, yaml.SequenceNode):
+            children = {index: (item, item) for index, item in enumerate(node.value)}
+        else:
+            break
+        if step not in children:
+            break
+        start, node = children[step]
+        line = start.start_mark.line
+    return line + 1
+
+
+# ---- manifests ----
+
+
+def manifest_files(directory: Path, *, recursive: bool = False) -> list[Path]:
+    """The manifests in a directory, sorted by name."""
+    inside = sorted(directory.rglob("*") if recursive else directory.iterdir())
+    return [file for file in inside if file.is_file() and file.suffix in SUFFIXES]
+
+
+def flatten(document: Any) -> Iterator[Any]:
+    """The items of a list, or the document itself. Items of a typed list, such as a PodList, need no kind."""
+    if not _is_list(document):
+        yield document
+        return
+    kind = document["kind"].removesuffix("List")
+    for item in document["items"] or []:
+        if kind and isinstance(item, Mapping) and not item.get("kind") and not item.get("apiVersion"):
+            item = {**item, "apiVersion": document.get("apiVersion"), "kind": kind}
+        yield from flatten(item)
+
+
+def _is_list(document: Any) -> bool:
+    if not isinstance(document, Mapping) or not isinstance(document.get("items", ""), list | None):
+        return False
+    return isinstance(document.get("kind"), str) and document["kind"].endswith("List")

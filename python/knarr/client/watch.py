@@ -1,0 +1,82 @@
+"""Watches that outlast one request: the changes of a collection, and the states of one object."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import AsyncGenerator
+from typing import Final
+
+from knarr.client.errors import ConnectionFailed, Expired, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource, WatchEvent
+
+_RECONNECT_SECONDS_MAX: Final = 30.0
+_RETRY_SECONDS: Final = 0.5
+
+
+async def changes(
+    http: HttpClient,
+    resource: Resource,
+    namespace: str,
+    revision: str,
+    *,
+    labels: str = "",
+    fields: str = "",
+    deadline: float = math.inf,
+) -> AsyncGenerator[WatchEvent, None]:
+    """Every change after a revision ("": the existing objects first), until the deadline on the monotonic clock. A
+    broken watch is resumed for half a minute. Raises ApiError; Expired if the server no longer has the changes."""
+    lost: float | None = None
+    while (left := deadline - time.monotonic()) > 0:
+        try:
+            async for event in http.watch(
+                resource,
+                namespace,
+                resource_version=revision,
+                label_selector=labels,
+                field_selector=fields,
+                timeout_seconds=None if math.isinf(left) else left,
+            ):
+                lost = None
+                revision = event.object["metadata"]["resourceVersion"]
+                if event.type != "BOOKMARK":
+                    yield event
+        except ConnectionFailed:
+            lost = lost or time.monotonic()
+            if time.monotonic() - lost > _RECONNECT_SECONDS_MAX:
+                raise
+            await http.wire.sleep(_RETRY_SECONDS)
+        except Expired as error:
+            message = f"changes of {resource.plural} since {revision} are no longer available"
+            raise Expired(error.code, error.reason, message, error.details) from None
+
+
+async def states(
+    http: HttpClient, resource: Resource, namespace: str, name: str, seconds: float = math.inf
+) -> AsyncGenerator[Object | None, None]:
+    """An object as it is now, and after each change; None while it does not exist. Raises ApiError."""
+    deadline, fields = time.monotonic() + seconds, f"metadata.name={name}"
+    current: Object | None
+    try:
+        current = await http.get(resource, name, namespace)
+        revision = current["metadata"]["resourceVersion"]
+    except NotFound:
+        current, revision = None, ""
+    yield current
+    while True:
+        try:
+            async for event in changes(http, resource, namespace, revision, fields=fields, deadline=deadline):
+                current = None if event.type == "DELETED" else event.object
+                yield current
+            return
+        except Expired:  # the object is older than the server's history, but the revision of a list is recent
+            listed = await http.list(resource, namespace, field_selector=fields)
+        revision, before = listed["metadata"]["resourceVersion"], current
+        current = next(iter(listed.get("items") or ()), None)
+        if current is not None:
+            current.update(apiVersion=resource.api_version, kind=resource.kind)
+        if before is not None and (current is None or current["metadata"].get("uid") != before["metadata"].get("uid")):
+            yield None
+        if current is not None and current != before:
+            yield current

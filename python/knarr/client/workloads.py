@@ -1,0 +1,178 @@
+"""Chooses the pod, container and port that `deployment/web` or `service/web` stands for.
+
+Source: kubectl `pkg/polymorphichelpers`, `pkg/util/podutils`, `pkg/cmd/util/podcmd`, `pkg/util/service_port.go`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from knarr.client.errors import InputError
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.watch import changes
+
+PODS: Final = Resource("", "v1", "pods", "Pod")
+#: The annotation that names a pod's most interesting container.
+DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
+_OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")
+_OPERATORS: Final = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
+
+Order = Callable[[Object], Any]
+"""The sort key of a pod. The first pod is chosen."""
+
+
+# ---- containers ----
+
+
+def containers(pod: Object) -> list[Object]:
+    """All containers, in the order in which kubectl lists them."""
+    spec = pod["spec"]
+    return [each for kind in ("containers", "initContainers", "ephemeralContainers") for each in spec.get(kind) or []]
+
+
+def container_named(pod: Object, name: str) -> Object | None:
+    return next((container for container in containers(pod) if container["name"] == name), None)
+
+
+def default_container(pod: Object, tell: Callable[[str], None] | None) -> str:
+    """The container that is meant if the user names none. tell: gets a message if there was a choice."""
+    name: str = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER) or ""
+    if name and container_named(pod, name):
+        return name
+    return first_container(pod, tell)
+
+
+def first_container(pod: Object, tell: Callable[[str], None] | None) -> str:
+    name: str = pod["spec"]["containers"][0]["name"]
+    if tell is not None and len(containers(pod)) > 1:
+        tell(f'Defaulted container "{name}" out of: {_listed(pod["spec"])}')
+    return name
+
+
+def _listed(spec: Object) -> str:
+    kinds = {"containers": "", "ephemeralContainers": " (ephem)", "initContainers": " (init)"}
+    return ", ".join(f"{each['name']}{note}" for kind, note in kinds.items() for each in spec.get(kind) or [])
+
+
+# ---- ports ----
+
+
+def target_port(service: Object, number: int, pod: Object) -> int:
+    """The container's port behind a port of a Service. Raises InputError."""
+    for port in service["spec"].get("ports") or []:
+        if port["port"] != number:
+            continue
+        target = port.get("targetPort") or number
+        if service["spec"].get("clusterIP") == "None":
+            return number
+        return target if isinstance(target, int) else container_port(pod, target)
+    raise InputError(f"Service {service['metadata']['name']} does not have a service port {number}")
+
+
+def container_port(pod: Object, name: str) -> int:
+    for port in container_ports(pod):
+        if port.get("name", "") == name:
+            return int(port["containerPort"])
+    raise InputError(f"Pod '{pod['metadata']['name']}' does not have a named port '{name}'")
+
+
+def container_ports(pod: Object) -> Iterator[Object]:
+    for kind in ("containers", "initContainers"):
+        for container in pod["spec"].get(kind) or []:
+            yield from container.get("ports") or []
+
+
+# ---- pods ----
+
+
+async def selected_pods(http: HttpClient, namespace: str, selector: str, order: Order, seconds: float) -> list[Object]:
+    """The pods that a selector matches, the best one first. Waits until there is one; empty if the time runs out."""
+    listed = await http.list(PODS, namespace, label_selector=selector)
+    if listed["items"]:
+        return sorted(listed["items"], key=order)
+    revision, deadline = listed["metadata"]["resourceVersion"], time.monotonic() + seconds
+    async for event in changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
+        if event.type != "DELETED":
+            return [event.object]
+    return []
+
+
+def selector_of(item: Object) -> str:
+    """The selector of the pods that belong to an object. Raises InputError if the object has no pods."""
+    kind, spec = item["kind"], item.get("spec") or {}
+    if kind not in _OWNERS:
+        version = item["apiVersion"].rpartition("/")[2]
+        raise InputError(f"selector for *{version}.{kind} not implemented")
+    selector = spec.get("selector") or {}
+    if kind == "Service" and not selector:
+        raise InputError(f"invalid service '{item['metadata']['name']}': Service is defined without a selector")
+    if kind in ("Service", "ReplicationController"):
+        return written({"matchLabels": selector})
+    return written(selector)
+
+
+def written(selector: Mapping[str, Any]) -> str:
+    """A LabelSelector in the syntax of -l."""
+    parts = [f"{key}={value}" for key, value in (selector.get("matchLabels") or {}).items()]
+    for rule in selector.get("matchExpressions") or []:
+        parts.append(_OPERATORS[rule["operator"]].format(rule["key"], ",".join(rule.get("values") or [])))
+    return ",".join(parts)
+
+
+# ---- which pod is the best ----
+
+
+def by_logging(pod: Object) -> tuple[Any, ...]:
+    """For logs: a pod that has run for long, and then one that has restarted."""
+    restarts, sidecar_restarts = _restarts(pod)
+    rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 0)
+    ready = _ready_since(pod)
+    return _unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _created(pod)
+
+
+def by_activity(pod: Object) -> tuple[Any, ...]:
+    """For commands: a pod that has run for long, and then one that has not restarted."""
+    rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 2)
+    deleted = pod["metadata"].get("deletionTimestamp")
+    ready = _ready_since(pod)
+    leaving = -_seconds(deleted) if deleted else 0
+    return _unassigned(pod), rank, ready is None, bool(deleted), leaving, ready or 0, *_restarts(pod), _created(pod)
+
+
+def _unassigned(pod: Object) -> bool:
+    return not pod["spec"].get("nodeName")
+
+
+def _phase(pod: Object) -> str:
+    phase: str = (pod.get("status") or {}).get("phase") or ""
+    return phase
+
+
+def _created(pod: Object) -> float:
+    return _seconds(pod["metadata"]["creationTimestamp"])
+
+
+def _ready_since(pod: Object) -> float | None:
+    for condition in (pod.get("status") or {}).get("conditions") or []:
+        if condition["type"] == "Ready" and condition["status"] == "True":
+            return _seconds(condition["lastTransitionTime"]) if condition.get("lastTransitionTime") else float("inf")
+    return None
+
+
+def _restarts(pod: Object) -> tuple[int, int]:
+    """The highest restart count of a container, and that of a sidecar."""
+    status = pod.get("status") or {}
+    sidecars = {
+        each["name"] for each in pod["spec"].get("initContainers") or [] if each.get("restartPolicy") == "Always"
+    }
+    main = [each["restartCount"] for each in status.get("containerStatuses") or []]
+    beside = [each["restartCount"] for each in status.get("initContainerStatuses") or [] if each["name"] in sidecars]
+    return max(main, default=0), max(beside, default=0)
+
+
+def _seconds(timestamp: str) -> float:
+    return datetime.fromisoformat(timestamp).timestamp()
