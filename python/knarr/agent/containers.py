@@ -13,7 +13,7 @@ from typing import Any
 from knarr.kits import tree
 
 from . import isolation
-from .env import ConfigError
+from .env import ConfigError, not_utf8
 from .images import ImageError, Images, Tell
 from .podspec import (
     CONTAINER_NAME,
@@ -30,6 +30,7 @@ from .podspec import (
     termination_file,
 )
 from .runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from .security import sandbox_security, with_groups
 from .volumes import PodVolumes
 
 MESSAGE_BYTES_MAX = 4096
@@ -87,7 +88,8 @@ class ContainerStarter:
         target: the container whose processes this one may see.
         """
         name = container["name"]
-        box = self.box(pod, facts, sandbox.attempt)
+        # Runtimes allow a privileged container only if this request says so, and an ephemeral one can be the first.
+        box = replace(self.box(pod, facts, sandbox.attempt), security=sandbox_security(pod))
         try:
             reference, image = await self._images.ensure(pod["metadata"]["uid"], container, box, secrets, tell)
         except ImageError as error:
@@ -96,7 +98,8 @@ class ContainerStarter:
         try:
             mounts = await self._mounts(pod, container, sandbox, attempt, facts)
             spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
-            spec = replace(spec, namespaces=replace(spec.namespaces, target=target))
+            security = with_groups(spec.security, self._volumes.groups())
+            spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
             if facts.real:
                 support = await isolation.probe(self._runtime, container, spec)
                 spec = isolation.enforce(pod, container, spec, support)
@@ -105,6 +108,10 @@ class ContainerStarter:
         except (ConfigError, OSError, RuntimeCallError) as error:
             tell("Warning", "Failed", f"Error: {error}")
             raise StartFailed("CreateContainerConfigError", str(error)) from None
+        if binary := not_utf8(spec.env):
+            text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
+            tell("Warning", "Failed", f"Error: {text}")
+            raise StartFailed("CreateContainerError", text)
         try:
             container_id = await self._create(sandbox.id, spec, box)
         except RuntimeCallError as error:

@@ -21,6 +21,7 @@ from .runtime import RuntimeCallError
 _SUBSCRIPT = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
 _REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
 _ESCAPE = re.compile(r"\$\$")
+_ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
 """More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
 
@@ -140,7 +141,7 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     """The value of a resourceFieldRef: the amount divided by the divisor, rounded up."""
     name = selector.get("containerName") or container_name
     spec = pod["spec"]
-    every = (*spec["containers"], *spec.get("initContainers", ()))
+    every = (*spec["containers"], *spec.get("initContainers", ()), *spec.get("ephemeralContainers", ()))
     container = next((c for c in every if c["name"] == name), None)
     if container is None:
         raise ConfigError(f"container {name} not found")
@@ -227,6 +228,11 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
         result.pop(name, None)
         result[name] = value
     return services | result
+
+
+def not_utf8(variables: Iterable[tuple[str, str]]) -> list[str]:
+    """The names of the variables with binary values, which only Secrets can have. No runtime's API can carry them."""
+    return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
 
 
 def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) -> dict[str, str]:

@@ -8,6 +8,8 @@ import os
 import re
 from pathlib import Path
 
+from knarr.kits.netns import mount_table
+
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT = 1, 2, 4, 8, 32
 MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 4096, 16384, 1 << 18, 1 << 20
 MNT_DETACH, UMOUNT_NOFOLLOW = 2, 8
@@ -42,6 +44,22 @@ def unmount(target: str) -> None:
     if _libc.umount2(os.fsencode(target), MNT_DETACH | UMOUNT_NOFOLLOW) != 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number), target)
+
+
+def mount_id(path: Path) -> str:
+    """The mount that a path leads into, as mountinfo numbers them: its rows do not tell which mounts hide others."""
+    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    try:
+        rows = Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines()
+    finally:
+        os.close(descriptor)
+    return next(row.split()[1] for row in rows if row.startswith("mnt_id:"))
+
+
+def is_shared(path: Path) -> bool:
+    """Whether mounts below the path propagate to its bind mounts and back. Raises OSError."""
+    number = mount_id(path)
+    return any(row[0] == number and any(field.startswith("shared:") for field in row[6:]) for row in mount_table())
 
 
 def mount_points(below: Path) -> list[str]:

@@ -9,14 +9,13 @@ removes the hidden mounts.
 from __future__ import annotations
 
 import errno
-import os
 import re
 import subprocess
 from pathlib import Path
 
 from knarr.kits.netns import mount_table
 
-from .mounts import MS_BIND, MS_REC, MS_SHARED, mount
+from .mounts import MS_BIND, MS_REC, MS_SHARED, mount, mount_id
 
 FREE_SECONDS = 60.0
 FOLDER = Path("/run/netns")
@@ -42,16 +41,6 @@ def share(folder: Path = FOLDER) -> None:
         return
     mount(str(folder), str(folder), "none", MS_BIND | MS_REC)
     mount("", str(folder), "none", MS_SHARED | MS_REC)
-
-
-def mount_id(path: Path) -> str:
-    """The mount that a path leads into, as mountinfo numbers them: its rows do not tell which mounts hide others."""
-    descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
-    try:
-        rows = Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines()
-    finally:
-        os.close(descriptor)
-    return next(row.split()[1] for row in rows if row.startswith("mnt_id:"))
 
 
 def stuck(message: str) -> str:

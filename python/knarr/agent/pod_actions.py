@@ -7,6 +7,7 @@ import logging
 import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -45,13 +46,15 @@ class History:
 @dataclass
 class Run:
     """The running operations for one start of a container. grace: the grace period of the current kill, in seconds.
-    post_start: its hook is still running. message: its termination message, once that has been read.
+    post_start: its hook is still running. message: its termination message, once that has been read. turn: what a held
+    kill waits for.
     """
 
     probes: ContainerProbes | None = None
     grace: int | None = None
     post_start: bool = False
     message: str | None = None
+    turn: asyncio.Event | None = None
 
 
 class PodActions:
@@ -216,8 +219,8 @@ class PodActions:
             self._tell("Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             return
-        spec = self._starter.box(self.pod, facts, attempt)
         try:
+            spec = self._starter.box(self.pod, facts, attempt)
             if shared.cgroups is not None:
                 await asyncio.to_thread(
                     shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod), facts.pod_max_pids
@@ -402,21 +405,31 @@ class PodActions:
             start.cancel()
         if action.message.endswith("will be restarted"):
             self._histories[action.name].restarting = True
+        if action.held and under_way is None:
+            run.turn = asyncio.Event()
         run.grace = action.grace
         self._spawn(key, self._kill_container(action, first=under_way is None))
+
+    def _release_kills(self, actions: Sequence[steps.Action]) -> None:
+        """Let the kills go on that these actions no longer hold."""
+        held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
+        for container_id, run in self._runs.items():
+            if run.turn is not None and container_id not in held:
+                run.turn.set()
 
     async def _kill_container(self, action: steps.KillContainer, first: bool) -> None:
         shared = self._shared
         spec = next((c for c in every_container(self.pod) if c["name"] == action.name), None)
-        grace = float(action.grace)
+        deadline = shared.clock() + action.grace
         if first:
             self._tell("Normal", "Killing", action.message, action.name)
             hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
-            if spec is not None and hook and grace > 0:
-                began = shared.clock()
-                await self._pre_stop(spec, action.id, hook, grace)
-                grace -= shared.clock() - began
-        seconds = max(math.ceil(grace), 0 if action.grace == 0 else steps.GRACE_SECONDS_MIN)
+            if spec is not None and hook and action.grace > 0:
+                await self._pre_stop(spec, action.id, hook, action.grace)
+        if (turn := self._runs[action.id].turn) is not None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(turn.wait(), deadline - shared.clock())
+        seconds = max(math.ceil(min(deadline - shared.clock(), action.grace)), steps.GRACE_SECONDS_MIN)
         try:
             await shared.runtime.stop_container(action.id, seconds)
         except RuntimeCallError as error:

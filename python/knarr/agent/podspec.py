@@ -44,7 +44,9 @@ LOCAL_HOSTS = (
     "fe00::2\tip6-allrouters",
 )
 HOSTNAME_BYTES_MAX = 63
+KERNEL_HOSTNAME_BYTES_MAX = 64
 DNS_SERVERS_MAX, DNS_SEARCHES_MAX = 3, 32
+DNS_NAME_BYTES_MAX, DNS_SEARCH_LINE_BYTES_MAX = 253, 2048
 
 
 @dataclass(frozen=True)
@@ -176,7 +178,15 @@ def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple
         for option in config.get("options") or ():
             value = option.get("value")
             options = _merge_options(options, [f"{option['name']}:{value}" if value else option["name"]])
-    return _unique_words(servers)[:DNS_SERVERS_MAX], _unique_words(searches)[:DNS_SEARCHES_MAX], _unique_words(options)
+    return _unique_words(servers)[:DNS_SERVERS_MAX], _fitting(_unique_words(searches)), _unique_words(options)
+
+
+def _fitting(searches: Sequence[str]) -> tuple[str, ...]:
+    """The search domains within the resolvers' limits. Some versions of glibc abort at a name that is too long."""
+    kept = [name for name in searches[:DNS_SEARCHES_MAX] if len(name) <= DNS_NAME_BYTES_MAX]
+    while len(" ".join(kept)) > DNS_SEARCH_LINE_BYTES_MAX:
+        kept.pop()
+    return tuple(kept)
 
 
 def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
@@ -215,17 +225,24 @@ def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
 
 
 def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
+    """Raises ConfigError if the kernel would reject the hostname."""
     metadata, spec = pod["metadata"], pod["spec"]
     servers, searches, options = dns(pod, node)
     name, domain = hostname(pod, node.cluster_domain)
     ports = tuple(
         PortMapping(p.get("protocol") or "TCP", p["containerPort"], p["hostPort"], p.get("hostIP") or "")
-        for c in every_container(pod)
+        # The scheduler reserves no host ports for other init containers.
+        for c in (*filter(is_sidecar, spec.get("initContainers", ())), *spec["containers"])
         for p in c.get("ports") or ()
         if p.get("hostPort")
     )
     host_network = bool(spec.get("hostNetwork"))
     full = f"{name}.{domain}" if spec.get("setHostnameAsFQDN") and domain else name
+    if len(full) > KERNEL_HOSTNAME_BYTES_MAX and not host_network:
+        raise ConfigError(
+            f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long "
+            f"({KERNEL_HOSTNAME_BYTES_MAX} characters is the max, {len(full)} characters requested)"
+        )
     sysctls = {s["name"]: s["value"] for s in (spec.get("securityContext") or {}).get("sysctls") or ()}
     return SandboxSpec(
         name=metadata["name"],

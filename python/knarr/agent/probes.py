@@ -1,10 +1,10 @@
 """The startup, readiness and liveness probes of one running container.
 
 `advance` is the pure part, which applies the thresholds. `ContainerProbes` runs the probes, one task each: the first
-time right after initialDelaySeconds, then once per period. While a container is not ready, its readiness probe runs
-more often, so that a program that listens a moment after its start need not wait for the next period. Liveness and
-readiness probes wait for the startup probe. The result is a ProbeState. Source: Kubernetes 1.34,
-pkg/kubelet/prober/worker.go, pkg/probe.
+time right after initialDelaySeconds, then once per period. While a container is not ready, a failed readiness probe is
+repeated sooner, so that a program that listens a moment after its start need not wait for the next period. Successes
+are always a period apart. Liveness and readiness probes wait for the startup probe. The result is a ProbeState. Source:
+Kubernetes 1.34, pkg/kubelet/prober/worker.go, pkg/probe.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
-"""After a readiness probe that left the container unready; doubled each time, up to the period."""
+"""After a failed readiness probe of an unready container; doubled each time, up to the period."""
 KINDS = ("startup", "readiness", "liveness")
 
 
@@ -116,7 +116,7 @@ class ContainerProbes:
                 run, certain = advance(run, outcome, spec)
                 if certain is not None and self._decide(kind, certain):
                     return
-            if kind == "readiness" and not self.state.ready and retry < period:
+            if kind == "readiness" and not outcome and not self.state.ready and retry < period:
                 due, retry = loop.time() + retry, retry * 2
             else:  # The schedule stays when a probe is slow.
                 due = max(due + period, loop.time())
@@ -164,7 +164,7 @@ async def run_probe(runtime: Runtime, spec: Mapping[str, Any], target: Target) -
     timeout = float(spec.get("timeoutSeconds") or 1)
     container = target.container
     if action := spec.get("exec"):
-        static = {v["name"]: v.get("value") or "" for v in container.get("env") or () if not v.get("valueFrom")}
+        static = {v["name"]: v.get("value") or "" for v in container.get("env") or ()}
         command = expand_all(action.get("command") or (), static)
         try:
             done = await runtime.exec_sync(target.container_id, command, int(timeout))

@@ -110,6 +110,12 @@ def restarts(container: Mapping[str, Any], applied: Resources | None) -> bool:
     return any(policy.get(n) == "RestartContainer" and amounts(wanted, n) != amounts(applied, n) for n in NAMES)
 
 
+def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
+    """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
+    (_, new), (_, old) = amounts(container.get("resources"), "memory"), amounts(applied, "memory")
+    return whole(new) if (new < old or not old) and not restarts(container, applied) else 0
+
+
 def widest(one: Limits, other: Limits) -> Limits:
     """Limits that allow both. The pod's cgroup has them during a resize, because it must never be below its
     containers."""

@@ -99,6 +99,7 @@ class Resizer:
         shared, facts = self.shared, self.shared.facts()
         before = {spec["name"]: self.applied[container.id] for spec, container in behind}
         try:
+            await self._check_memory(behind)
             if shared.cgroups is not None:
                 room = resize.widest(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
                 await asyncio.to_thread(shared.cgroups.create, cgroup(pod, facts), room, facts.pod_max_pids)
@@ -112,3 +113,16 @@ class Resizer:
         except (RuntimeCallError, OSError) as error:
             self.progress = Hindrance(resize.ERROR, str(error))
             self.due = shared.clock() + RETRY_SECONDS
+
+    async def _check_memory(self, behind: list[tuple[Any, Container]]) -> None:
+        """A limit below a container's usage would get it killed, so the resize waits. Raises RuntimeCallError."""
+        limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in behind}
+        if not any(limits.values()):
+            return
+        used = {stats.id: stats.working_set for stats in await self.shared.runtime.stats()}
+        for _, container in behind:
+            if 0 < limits[container.id] <= used.get(container.id, 0):
+                raise RuntimeCallError(
+                    f'cannot decrease memory limits: attempting to set container "{container.name}" memory limit '
+                    f"({limits[container.id]}) below current usage ({used[container.id]})"
+                )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Any
 
 from .env import ConfigError
@@ -74,9 +75,13 @@ def _groups(pod: Mapping[str, Any]) -> tuple[int, ...]:
     return tuple(groups)
 
 
+def with_groups(security: Security, groups: Iterable[int]) -> Security:
+    return replace(security, supplemental_groups=tuple(dict.fromkeys((*security.supplemental_groups, *groups))))
+
+
 def sandbox_security(pod: Mapping[str, Any]) -> Security:
     context = pod["spec"].get("securityContext") or {}
-    every = (*pod["spec"]["containers"], *pod["spec"].get("initContainers", ()))
+    every = (c for field in ("containers", "initContainers", "ephemeralContainers") for c in pod["spec"].get(field, ()))
     user, group = context.get("runAsUser"), context.get("runAsGroup")
     return Security(
         user=user,

@@ -19,6 +19,7 @@ from .runtime import Container, ContainerState
 
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
+ENDED = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
 """The termination messages of a pod; each container has an equal share."""
@@ -49,6 +50,22 @@ def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest:
 def restart_count(container: Container) -> int:
     text = container.annotations.get(RESTART_COUNT, "")
     return int(text) if text.isdecimal() else container.attempt
+
+
+def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
+    """For the start of a container of which the runtime has no record: it goes on from the pod's status."""
+    status = pod.get("status") or {}
+    entries = (*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ()))
+    entry: Mapping[str, Any] = next((each for each in entries if each["name"] == name), {})
+    last = (entry.get("lastState") or {}).get("terminated") or {}
+    # The status that reported the loss of a running container has already counted its restart.
+    uncounted = _has_begun(entry) or (bool(last) and last.get("reason") != STATUS_UNKNOWN)
+    return int(entry.get("restartCount", 0)) + uncounted
+
+
+def _has_begun(status: Mapping[str, Any]) -> bool:
+    state = status.get("state") or {}
+    return "running" in state or "terminated" in state
 
 
 def _state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[str, Any]:
@@ -100,7 +117,7 @@ def container_status(
             status |= {k: old[k] for k in ("state", "lastState", "restartCount", "imageID", "containerID") if k in old}
         else:
             status |= {"restartCount": old.get("restartCount", 0), "lastState": old.get("lastState") or {}}
-            if (old.get("state") or {}).get("running") and not status["lastState"].get("terminated"):
+            if (old.get("state") or {}).get("running"):
                 lost = "The container could not be located when the pod was deleted.  The container used to be Running"
                 status["lastState"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
                 status["restartCount"] += 0 if deleting(pod) else 1
@@ -122,7 +139,8 @@ def container_status(
             uid, gid, groups = newest.user
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
     failure = observed.failures.get(name)
-    if failure is not None and should_restart(pod, container, newest):
+    ended = (pod.get("status") or {}).get("phase") in ENDED
+    if failure is not None and not ended and should_restart(pod, container, newest):
         if "terminated" in status["state"]:
             status["lastState"] = status["state"]
         status["state"] = {"waiting": {"reason": failure.reason, "message": failure.message}}
@@ -173,14 +191,14 @@ def phase(
     """terminal: nothing is running, and nothing will be started."""
     spec = pod["spec"]
     policy = spec.get("restartPolicy", "Always")
-    pending_init = failed_init = 0
+    pending_init = pending_sidecars = failed_init = 0
     for container, status in zip(spec.get("initContainers", ()), init, strict=True):
         state = status["state"]
         if is_sidecar(container):
             if "running" in state:
-                pending_init += 0 if status["started"] else 1
+                pending_sidecars += 0 if status["started"] else 1
             elif "waiting" in state and not status["lastState"].get("terminated"):
-                pending_init += 1
+                pending_sidecars += 1
         elif "running" in state:
             pending_init += 1
         elif "terminated" in state:
@@ -188,7 +206,6 @@ def phase(
                 failed_init += 1
         elif terminated := status["lastState"].get("terminated"):
             failed_init += 1 if terminated["exitCode"] != 0 else 0
-            pending_init += 1 if terminated["exitCode"] == 0 else 0
         else:
             pending_init += 1
     running = waiting = stopped = succeeded = 0
@@ -205,7 +222,7 @@ def phase(
             waiting += 1
     if failed_init and policy == "Never":
         return "Failed"
-    if pending_init and not any("running" in s["state"] or "terminated" in s["state"] for s in main):
+    if pending_init or (pending_sidecars and not any(map(_has_begun, main))):
         return "Failed" if terminal and failed_init else "Pending"
     if waiting:
         return "Pending"
@@ -251,10 +268,9 @@ def conditions(
         for c, s in zip(spec.get("initContainers", ()), init, strict=True)
         if not (s["started"] if is_sidecar(c) else _is_done(s))
     ]
-    main_began = any("waiting" not in s["state"] for s in main)
     if which == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
-    elif not_done and not (main_began and all(is_sidecar(c) for c in spec["initContainers"] if c["name"] in not_done)):
+    elif not_done and not any(map(_has_begun, main)):
         text = f"containers with incomplete status: {_names(not_done)}"
         made.append(_condition("Initialized", False, "ContainersNotInitialized", text))
     else:
@@ -321,6 +337,21 @@ def merge_conditions(
     return merged + [dict(c) for c in old if c["type"] not in ours]
 
 
+def _terminate_waiting(init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]) -> None:
+    """In a pod that has ended, the containers whose turn had come no longer wait. Source:
+    pkg/kubelet/status/status_manager.go, TerminatePod."""
+
+    def has_run(status: Mapping[str, Any]) -> bool:
+        return _has_begun(status) or "terminated" in status["lastState"]
+
+    initialized = not init or _is_done(init[-1]) or any(map(has_run, main))
+    last_init = max((index for index, status in enumerate(init) if has_run(status)), default=0)
+    for status in (*init[: last_init + 1], *(main if initialized else ())):
+        if "terminated" not in status["state"]:
+            text = "The container could not be located when the pod was terminated"
+            status["state"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": text}}
+
+
 def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: float) -> dict[str, Any]:
     """The complete status. pod["status"] is the last reported (or read) status, and is not changed."""
     spec, old = pod["spec"], pod.get("status") or {}
@@ -333,19 +364,22 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     init = entries(spec.get("initContainers") or (), "initContainerStatuses", True)
     main = entries(spec["containers"], "containerStatuses", False)
     ephemeral = entries(spec.get("ephemeralContainers") or (), "ephemeralContainerStatuses", False)
-    ended = ("Succeeded", "Failed")
     # A request to end the pod comes too late if it has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (deleting(pod) or rejection is not None) and not observed.any_running()
     which = phase(pod, init, main, terminal)
-    if old.get("phase") in ended:
+    if old.get("phase") in ENDED:
         # A pod that has ended keeps its phase, even if its records are gone.
         which = old["phase"]
-    if terminal and which in ("Pending", "Running") and (rejection is not None or observed.containers):
+    if (
+        terminal
+        and which in ("Pending", "Running")
+        and (rejection is not None or observed.containers or observed.cleaned)
+    ):
         which = "Failed"
     if rejection is not None:
         which = "Failed"
-    if which in ended and old.get("phase") not in ended and observed.any_running():
+    if which in ENDED and old.get("phase") not in ENDED and observed.any_running():
         # Not before the last container has ended, because others may then reuse the pod's resources.
         which, rejection = old.get("phase") or "Pending", None
     status: dict[str, Any] = {
@@ -353,7 +387,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     }
     status["phase"] = which
     for key in ("reason", "message"):
-        value = getattr(rejection, key, None) or (old.get(key) if which in ended else None)
+        value = getattr(rejection, key, None) or (old.get(key) if which in ENDED else None)
         if value:
             status[key] = value
     generation = pod["metadata"].get("generation")
@@ -361,7 +395,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         status["observedGeneration"] = generation
     sandbox = observed.sandboxes[0] if observed.sandboxes else None
     sandbox_ready = sandbox is not None and sandbox.ready and bool(sandbox.ips or spec.get("hostNetwork"))
-    if which in ended and not observed.any_running():
+    if which in ENDED and not observed.any_running():
         sandbox_ready = False
     fresh = [*conditions(pod, which, init, main, sandbox_ready), *(dict(c) for c in observed.resize)]
     if observed.rejection is not None and observed.rejection.disruption:
@@ -379,6 +413,8 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         # It was rejected, perhaps by an earlier run of the agent. A waiting container would hide the reason.
         status["qosClass"] = qos_class(pod)
         return {k: status[k] for k in status if k not in ("podIP", "podIPs")}
+    if which in ENDED and not observed.any_running():
+        _terminate_waiting(init, main)
     if init:
         status["initContainerStatuses"] = init
     # Sorted by name, as in kubelet; init containers are in the order of the spec.

@@ -6,7 +6,7 @@
             +---------------------------------+                                                      |
                                                    KillContainer (probe failed, definition changed) <+-> restarts
        deleted, rejected, or all containers done:
-            KillContainer (containers, then sidecars from the last to the first) -> StopSandbox -> Cleanup -> Forget
+            KillContainer (all at once; sidecars wait for their turn) -> StopSandbox -> Cleanup -> Forget
        the host shuts down: the same up to StopSandbox
 
 A decision lists every action that can start now. The worker starts those that are not already running, and calls
@@ -27,7 +27,7 @@ from .observed import CrashBackoff, Failure, Observed, Rejection, deleting, seco
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
 from .runtime import Container, ContainerState, Sandbox
-from .status import restart_count, should_restart
+from .status import next_restart_count, restart_count, should_restart
 
 CRASH_BACKOFF_FIRST = 10.0
 CRASH_BACKOFF_LAST = 300.0
@@ -65,13 +65,15 @@ class StartContainer:
 
 @dataclass(frozen=True)
 class KillContainer:
-    """message: for the Killing event. run_hook: run preStop first. grace: in seconds, including the hook's time."""
+    """message: for the Killing event. grace: in seconds, including the preStop hook's time. held: after the hook, the
+    signal waits as long as decisions say so, but not beyond the grace period."""
 
     id: str
     name: str
     grace: int
     message: str
     reason: str = ""
+    held: bool = False
 
 
 @dataclass(frozen=True)
@@ -145,14 +147,14 @@ def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
 
 
 def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
-    """The running containers that must be stopped first; empty if none is running."""
+    """All share one grace period. A sidecar is held while a main container or a later sidecar runs."""
+    if not alive:
+        return ()
     sidecars = [c["name"] for c in pod["spec"].get("initContainers", ()) if is_sidecar(c)]
-    first = [pair for pair in alive if pair[0] not in sidecars]
-    if not first:
-        # Sidecars stop when no container that they serve is left, in the reverse of their starting order.
-        last = max((sidecars.index(name) for name, _ in alive), default=-1)
-        first = [pair for pair in alive if sidecars.index(pair[0]) == last]
-    return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}") for n, c in first)
+    order = [*sidecars, *(c["name"] for c in pod["spec"]["containers"])]
+    running = {name for name, _ in alive}
+    held = sidecars[: max((index for index, name in enumerate(order) if name in running), default=0)]
+    return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
 def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
@@ -162,7 +164,7 @@ def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
         grace = min(grace, observed.shutdown_grace)
-    kills = _kill(pod, observed.all_running(), grace)
+    kills = _kill(pod, observed.all_running(), max(grace, 1))  # even a forced deletion starts the hooks
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
@@ -198,16 +200,17 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
     actions += init_actions
     waiting |= waits
     wake = min(wake, wake_init)
-    if not initialized:
-        if _failed_init(pod, observed):
-            return Decision((*_prune(observed), *_end(pod, observed).actions), waiting, wake)
-        return Decision(tuple(actions), waiting, wake)
+    if not initialized and _failed_init(pod, observed):
+        return Decision((*_prune(observed), *_end(pod, observed).actions), waiting, wake)
+    # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
         if observed.newest(container["name"]) is None:
             more, at, wait = _start(pod, container, observed, now)
             actions += more
             wake = min(wake, at)
             waiting |= wait
+    if not initialized:
+        return Decision(tuple(actions), waiting, wake)
     kept = 0
     held = False
     for container in spec["containers"]:
@@ -330,11 +333,12 @@ def _why_kill(
     name = container["name"]
     probe = observed.probes.get(current.id)
     grace, reason = grace_seconds(pod), ""
+    title = "Init container" if is_sidecar(container) else "Container"
     restarts = is_sidecar(container) or pod["spec"].get("restartPolicy", "Always") != "Never"
     if current.annotations.get(CONTAINER_HASH, container_hash(container)) != container_hash(container):
-        message, restarts = f"Container {name} definition changed", True
+        message, restarts = f"{title} {name} definition changed", True
     elif probe is not None and probe.failed:
-        message, reason = f"Container {name} failed {probe.failed} probe", probe.failed
+        message, reason = f"{title} {name} failed {probe.failed} probe", probe.failed
         own = (container.get(f"{probe.failed}Probe") or {}).get("terminationGracePeriodSeconds")
         grace = grace if own is None else int(own)
     else:
@@ -355,9 +359,7 @@ def _start(
         return [], failure.retry_at, {}
     newest = observed.newest(name)
     if newest is None:
-        old = (pod.get("status") or {}).get("containerStatuses") or ()
-        known = next((s for s in old if s["name"] == name and "running" in (s.get("state") or {})), None)
-        return [StartContainer(name, known.get("restartCount", 0) + 1 if known else 0)], math.inf, {}
+        return [StartContainer(name, next_restart_count(pod, name))], math.inf, {}
     held = observed.backoffs.get(name)
     finished = newest.finished_at / 1e9 if newest.finished_at else now
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:

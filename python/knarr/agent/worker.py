@@ -20,14 +20,15 @@ from . import interrupted
 from . import step as steps
 from .admission import demands
 from .observed import Observed, ProbeState, Rejection, deleting
-from .pod_actions import PodActions
+from .pod_actions import History, PodActions
 from .podspec import every_container, pod_dir, referenced
+from .pressure import is_critical
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .runtime import Container, ContainerState, Sandbox
 from .shared import Shared
 from .status import OWNED, pod_status
-from .volumes import in_disk_thread
+from .volumes import in_disk_thread, unused
 
 log = logging.getLogger(__name__)
 
@@ -75,7 +76,15 @@ class PodWorker(PodActions):
         changed = any(before["metadata"].get(k) != pod["metadata"].get(k) for k in ("labels", "annotations"))
         if before["spec"] != pod["spec"] or changed:
             self._spec_changed()
+            self._reset_backoffs(before)
         self._latch.set()
+
+    def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
+        """A container with a new image does not wait for the failures of the old one."""
+        images = {c["name"]: c.get("image") for c in every_container(before)}
+        for container in every_container(self.pod):
+            if container.get("image") != images.get(name := container["name"]):
+                self._histories[name] = History(restarting=self._histories[name].restarting)
 
     def _spec_changed(self) -> None:
         self._wanted = referenced(self.pod)
@@ -93,8 +102,8 @@ class PodWorker(PodActions):
         self._latch.set()
 
     def evict(self, message: str, disruption: bool = False) -> None:
-        """End the pod at once, for the node's sake."""
-        if self._rejection is None:
+        """End the pod at once, for the node's sake, unless it is critical."""
+        if self._rejection is None and not is_critical(self.pod):
             self._tell("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
@@ -168,6 +177,7 @@ class PodWorker(PodActions):
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
         self._show(decision, now)
+        self._release_kills(decision.actions)
         for action in decision.actions:
             self.begin(action)
         if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._doing):
@@ -250,6 +260,8 @@ class PodWorker(PodActions):
         behind = resizer.behind(self.pod, self.containers)
         if ("resize", "") in self._doing or now < resizer.due:
             return resizer.wake_at()
+        if any(("kill", container.id) in self._doing for _, container in behind):
+            return math.inf  # the end of the kill wakes the worker
         if behind:
             self._spawn(("resize", ""), resizer.apply(self.pod, behind))
         elif resizer.progress is not None:
@@ -275,7 +287,7 @@ class PodWorker(PodActions):
         shared = self._shared
         shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
         await shared.objects.synced(self.uid)
-        errors = await self._volumes.setup()
+        errors = await self._volumes.setup(unused(self.pod))
         if not errors:
             # what failed is tried again after a pause, its renewal, that may be overdue, with it
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())

@@ -95,6 +95,7 @@ async def test_a_pod_runs_with_everything_its_spec_gives_it(node: TestNode) -> N
         + [{"name": "m", "mountPath": "/sub", "subPath": "key"}],
         readinessProbe={"exec": {"command": ["test", "-e", "/e/made"]}, "periodSeconds": 1, "timeoutSeconds": 60},
     )
+    first = shell("echo made > /e/made", volumeMounts=[{"name": "e", "mountPath": "/e"}])
     node.run(
         "p",
         main,
@@ -102,7 +103,7 @@ async def test_a_pod_runs_with_everything_its_spec_gives_it(node: TestNode) -> N
         securityContext={"fsGroup": 777},
         dnsPolicy="None",
         dnsConfig={"nameservers": ["192.0.2.1"], "searches": ["x.example"]},
-        initContainers=[{"name": "i", **shell("echo made > /e/made", volumeMounts=[{"name": "e", "mountPath": "/e"}])}],
+        initContainers=[{"name": "i", **first, "resources": main["resources"]}],
         volumes=[
             {"name": "m", "configMap": {"name": "m"}},
             {"name": "s", "secret": {"secretName": "s", "defaultMode": 0o400}},

@@ -100,3 +100,29 @@ def test_removing_a_pod_keeps_the_hosts_mounts_below_its_subpath(tmp_path: Path)
         assert disk.is_mount()
     finally:
         mounts.unmount(str(tmp_path))
+
+
+async def test_mounts_propagate_between_containers_on_a_private_data_directory(tmp_path: Path) -> None:
+    pods = tmp_path / "agent" / "pods"
+    pods.mkdir(parents=True)
+    mounts.mount_tmpfs(pods)
+    try:
+        mounts.mount("none", str(pods), flags=mounts.MS_PRIVATE)
+        async with TestNode(tmp_path) as node:
+
+            def container(propagation: str, script: str) -> dict[str, object]:
+                mounted = [{"name": "v", "mountPath": "/v", "mountPropagation": propagation}]
+                return {"command": ["sh", "-c", f"trap exit TERM; {script}; sleep 999 & wait"], "volumeMounts": mounted}
+
+            reader = container("HostToContainer", "touch /v/go; until cat /v/m/f; do sleep 0.1; done 2>/dev/null")
+            script = "until [ -e /v/go ]; do sleep 0.1; done; mkdir /v/m; mount -t tmpfs t /v/m"
+            writer = container("Bidirectional", f"{script} && echo propagated >/v/m/f")
+            writer["securityContext"] = {"privileged": True}
+            node.run("p", reader, writer, volumes=[{"name": "v", "emptyDir": {}}])
+            await node.until_ready("p")
+            await node.until_logged("p", "propagated")
+            node.api.delete("pods", "p")
+            await node.until_gone("p")
+            assert mounts.mount_points(pods) == [str(pods)]
+    finally:
+        mounts.unmount_below(pods)

@@ -21,10 +21,11 @@ from knarr.agent.podspec import (
     hosts_file,
     parse_resolv_conf,
     referenced,
+    sandbox_spec,
     subpath,
     termination_file,
 )
-from knarr.agent.resources import container_limits, pod_limits, qos_class
+from knarr.agent.resources import container_limits, oom_score, pod_limits, qos_class
 from knarr.agent.runtime import Container, ContainerState, Image
 from knarr.agent.security import container_security
 from knarr.kits.quantity import milli, quantity, whole
@@ -200,6 +201,55 @@ def test_a_pod_cgroup_is_limited_only_when_all_containers_are() -> None:
     assert pod_limits(subject).memory == 0
     subject["spec"]["containers"][1] |= limited
     assert pod_limits(subject).memory == 128 << 20
+
+
+@pytest.mark.parametrize(("limit", "memory"), [(None, 0), ("0", 0), ("32Mi", 64 << 20), ("96Mi", 96 << 20)])
+def test_an_init_container_without_a_limit_leaves_the_pod_unlimited(limit: str | None, memory: int) -> None:
+    first = {"name": "i", "resources": {"limits": {"memory": limit} if limit else {}}}
+    assert pod_limits(make({"resources": {"limits": {"memory": "64Mi"}}}, initContainers=[first])).memory == memory
+
+
+def test_a_container_without_a_limit_gets_that_of_its_pod() -> None:
+    subject = make({"resources": {"limits": {"cpu": "500m"}}}, resources={"limits": {"cpu": "2", "memory": "64Mi"}})
+    limits = container_limits(subject, subject["spec"]["containers"][0], 1 << 30)
+    assert (limits.cpu_quota, limits.memory) == (50_000, 64 << 20)
+
+
+@pytest.mark.parametrize(
+    ("spec", "score"),
+    [
+        ({"priority": 2_000_001_000, "priorityClassName": "system-node-critical"}, -997),
+        ({"priority": 2_000_000_000, "priorityClassName": "system-cluster-critical"}, 900),
+        ({"resources": {"requests": {"memory": "500"}}}, 500),
+        ({"resources": {"requests": {"memory": "500"}}, "initContainers": [{"name": "i"}]}, 700),
+    ],
+)
+def test_the_oom_score_follows_node_criticality_and_pod_level_requests(spec: dict[str, Any], score: int) -> None:
+    subject = make({"resources": {"requests": {"memory": "100"}}}, **spec)
+    assert oom_score(subject, subject["spec"]["containers"][0], 1000) == score
+
+
+def test_host_ports_are_mapped_for_containers_and_sidecars_only() -> None:
+    def ports(number: int) -> dict[str, Any]:
+        return {"ports": [{"containerPort": 80, "hostPort": number}]}
+
+    subject = make(ports(1), initContainers=[ports(2), ports(3) | {"restartPolicy": "Always"}])
+    assert sorted(each.host_port for each in sandbox_spec(subject, facts(), 0).ports) == [1, 3]
+
+
+def test_a_hostname_that_the_kernel_would_reject_is_explained() -> None:
+    def hostname(length: int) -> str:
+        return sandbox_spec(make(hostname="h" * length, subdomain="s", setHostnameAsFQDN=True), facts(), 0).hostname
+
+    assert len(hostname(41)) == 64
+    with pytest.raises(ConfigError, match="64 characters is the max, 65 characters requested"):
+        hostname(42)
+
+
+def test_search_domains_stay_within_the_resolvers_limits() -> None:
+    names = [letter * 250 for letter in "abcdefghi"]
+    _, searches, _ = dns(make(dnsPolicy="None", dnsConfig={"searches": ["x" * 254, *names]}), facts())
+    assert searches == tuple(names[:8])
 
 
 def facts(**more: Any) -> NodeFacts:

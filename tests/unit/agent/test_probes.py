@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import time
 from typing import Any, cast
+from unittest.mock import AsyncMock
 
-from knarr.agent.probes import ContainerProbes, Target
+import pytest
+from knarr.agent.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
 from polling import until
 
@@ -44,3 +46,26 @@ async def test_a_container_that_listens_a_moment_later_is_ready_long_before_the_
         assert runtime.asked == 3, "a ready container is asked once per period"
     finally:
         await probes.close()
+
+
+async def test_the_successes_that_a_threshold_counts_are_a_period_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+    pauses: list[float] = []
+    sleep = asyncio.sleep
+
+    async def skip(seconds: float) -> None:
+        pauses.append(seconds)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", skip)
+    container, ready = {"name": "c", "readinessProbe": PROBE | {"successThreshold": 3}}, asyncio.Event()
+    probes = ContainerProbes(Listens(), Target("id", "", container), 0.0, time.time, ready.set, lambda *_: None)
+    await ready.wait()
+    await probes.close()
+    assert [seconds > 1800 for seconds in pauses[:4]] == [False, False, True, True]
+
+
+async def test_a_probes_command_sees_only_literal_values() -> None:
+    runtime = AsyncMock(**{"exec_sync.return_value": ExecResult(0, b"", b"")})
+    variables = [{"name": "A", "value": "a"}, {"name": "B", "valueFrom": {"fieldRef": {}}}]
+    await run_probe(runtime, {"exec": {"command": ["$(A),$(B),$(C)"]}}, Target("id", "", {"env": variables}))
+    assert runtime.exec_sync.call_args.args[1] == ("a,,$(C)",)

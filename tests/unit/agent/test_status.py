@@ -1,10 +1,75 @@
-"""Goal: a restart of the agent keeps a pod's status. Method: compute it again with nothing observed."""
+"""Goal: a pod's status is the one that kubelet reports. Method: compute it for a sequence of observations."""
 
-from knarr.agent.observed import Observed, Rejection
+from dataclasses import replace
+
+import pytest
+from knarr.agent import step as steps
+from knarr.agent.observed import Failure, Observed, Rejection
 from knarr.agent.status import Host, pod_status
+
+from .test_step import EXITED, NOW, box, init, pod, ran, seen
+
+HOST = Host(("10.0.0.1",), "containerd")
+
+
+def after(subject, *observations):
+    for observed in observations:
+        subject = subject | {"status": pod_status(subject, observed, HOST, NOW)}
+    return subject
+
+
+def reasons(subject):
+    status = subject["status"]
+    entries = (*status.get("initContainerStatuses", ()), *status["containerStatuses"])
+    return [state["reason"] for entry in entries for state in entry["state"].values()]
 
 
 def test_a_rejected_pod_keeps_its_status() -> None:
-    pod, host = {"metadata": {}, "spec": {"containers": [{"name": "c"}]}}, Host(("10.0.0.1",), "containerd")
-    rejected = pod_status(pod, Observed(rejection=Rejection("OutOfpods", "full")), host, 1.0)
-    assert pod_status(pod | {"status": rejected}, Observed(), host, 2.0) == rejected
+    rejected = after(pod(), Observed(rejection=Rejection("OutOfpods", "full")))
+    assert pod_status(rejected, Observed(), HOST, NOW + 1) == rejected["status"]
+
+
+def test_a_pod_that_is_deleted_before_it_has_run_fails() -> None:
+    """A Job waits for this phase before it replaces the pod."""
+    pulling = seen(failures={"c": Failure("ImagePullBackOff", "", NOW)})
+    ended = after(pod(deleted=True), pulling, replace(pulling, sandboxes=(box(ready=False),), cleaned=True))
+    assert (ended["status"]["phase"], reasons(ended)) == ("Failed", ["ContainerStatusUnknown"])
+    assert ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 137
+    assert after(ended, Observed(cleaned=True)) == ended
+
+
+@pytest.mark.parametrize(
+    ("containers", "expected"),
+    [
+        ((), ["ContainerStatusUnknown", "PodInitializing", "PodInitializing"]),
+        ((ran("i", EXITED, 1),), ["Error", "PodInitializing", "PodInitializing"]),
+        ((ran("i", EXITED), ran("j", EXITED)), ["Completed", "Completed", "ContainerStatusUnknown"]),
+    ],
+)
+def test_in_a_failed_pod_only_containers_whose_turn_never_came_still_wait(containers, expected) -> None:
+    ended = after(pod(init=(init("i"), init("j"))), seen(*containers, rejection=steps.DEADLINE))
+    assert (ended["status"]["phase"], reasons(ended)) == ("Failed", expected)
+
+
+def test_a_pod_that_repeats_its_init_containers_is_pending_but_stays_initialized() -> None:
+    again = seen(ran("i", attempt=1, sandbox=1), ran("c", EXITED, 255), boxes=(box(1), box(ready=False)))
+    status = after(pod(init=(init("i"),)), again)["status"]
+    assert status["phase"] == "Pending"
+    assert {each["type"]: each["status"] for each in status["conditions"]}["Initialized"] == "True"
+
+
+@pytest.mark.parametrize(
+    ("name", "before"),
+    [
+        ("c", seen(ran("c", attempt=4))),
+        ("c", seen(ran("c", attempt=4), ran("c", EXITED, 1, attempt=3))),
+        ("c", seen(ran("c", EXITED, 1, attempt=4))),
+        ("c", seen(ran("c", EXITED, 1, attempt=4), failures={"c": Failure("CrashLoopBackOff", "", NOW)})),
+        ("side", seen(ran("side", attempt=4))),
+    ],
+)
+@pytest.mark.parametrize("reports", [0, 1, 2])
+def test_the_restart_count_goes_on_when_the_runtime_has_lost_its_records(name, before, reports) -> None:
+    subject = pod(init=(init("side", sidecar=True),) if name == "side" else ())
+    lost = after(subject, before, *[seen()] * reports)
+    assert steps.step(lost, seen(), NOW).actions == (steps.StartContainer(name, 5),)

@@ -235,15 +235,17 @@ def test_a_changed_image_restarts() -> None:
     check(subject, seen(ran("c")), steps.KillContainer("c0", "c", 30, text))
 
 
-def test_deletion_ends_containers_then_sidecars_backwards_then_the_sandbox() -> None:
+def test_deletion_starts_all_kills_and_holds_each_sidecar_for_the_containers_after_it() -> None:
     subject = pod("a", "b", init=(init("x", sidecar=True), init("y", sidecar=True)), deleted=True)
 
-    def kill(name: str) -> steps.KillContainer:
-        return steps.KillContainer(f"{name}0", name, 7, f"Stopping container {name}")
+    def kill(name: str, held: bool = False) -> steps.KillContainer:
+        return steps.KillContainer(f"{name}0", name, 7, f"Stopping container {name}", held=held)
 
-    check(subject, seen(ran("x"), ran("y"), ran("a"), ran("b")), kill("a"), kill("b"))
-    check(subject, seen(ran("x"), ran("y"), ran("a", EXITED), ran("b")), kill("b"))
-    check(subject, seen(ran("x"), ran("y"), ran("a", EXITED)), kill("y"))
+    x, y = kill("x", held=True), kill("y", held=True)
+    check(subject, seen(ran("x"), ran("y"), ran("a"), ran("b")), x, y, kill("a"), kill("b"))
+    check(subject, seen(ran("x"), ran("y"), ran("a", EXITED), ran("b")), x, y, kill("b"))
+    check(subject, seen(ran("x"), ran("y"), ran("a", EXITED)), x, kill("y"))
+    check(subject, seen(ran("x"), ran("debugger")), kill("x"), kill("debugger"))
     check(subject, seen(ran("x"), ran("y", EXITED)), kill("x"))
     check(subject, seen(ran("x", EXITED)), steps.StopSandbox("s0"))
     check(subject, seen(boxes=(box(ready=False),)), steps.Cleanup())
@@ -252,6 +254,16 @@ def test_deletion_ends_containers_then_sidecars_backwards_then_the_sandbox() -> 
 
 def test_a_pod_gone_from_the_api_ends_at_once() -> None:
     check(pod(), seen(ran("c"), gone=True), steps.KillContainer("c0", "c", 1, "Stopping container c"))
+
+
+def test_a_forced_deletion_still_has_a_grace_period() -> None:
+    subject = pod(deleted=True)
+    subject["metadata"]["deletionGracePeriodSeconds"] = 0
+    check(subject, seen(ran("c")), steps.KillContainer("c0", "c", 1, "Stopping container c"))
+
+
+def test_an_ephemeral_container_starts_while_an_init_container_runs() -> None:
+    check(pod(init=(init("i"),), ephemeralContainers=[init("debugger")]), seen(ran("i")), start("debugger"))
 
 
 def test_the_deadline_rejects_and_rejection_ends() -> None:

@@ -128,7 +128,8 @@ def test_a_renewed_one_reaches_its_file_in_one_step(tmp_path: Path, monkeypatch:
 async def test_the_agent_renews_by_itself_and_does_not_insist(tmp_path: Path) -> None:
     async with TestNode(tmp_path, "hollow") as node:
         node.api.token_seconds = 3.0
-        node.run("p", {}, volumes=POD["spec"]["volumes"])  # type: ignore[index]
+        (volume,) = POD["spec"]["volumes"]  # type: ignore[index]
+        node.run("p", {"volumeMounts": [{"name": volume["name"], "mountPath": "/token"}]}, volumes=[volume])
         await node.until_ready("p")
         await until(lambda: node.api.tokens >= 2)
         node.api.refuse_tokens, issued = True, node.api.tokens

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,9 +16,10 @@ from knarr.kits.tree import disk_usage, remove
 
 from .. import mounts
 from ..env import ConfigError, Sources
+from ..podspec import every_container
 from ..podspec import subpath as wanted_subpath
 from ..runtime import Mount
-from . import nested, subpath
+from . import nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
 from .disk_queue import DiskQueue, in_disk_thread
@@ -58,6 +59,14 @@ def make(volume: Mapping[str, Any], context: Context) -> Volume:
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
 
 
+def unused(pod: Mapping[str, Any]) -> set[str]:
+    """The volumes that no container mounts, and whose sources therefore need not exist. Claims are always needed: the
+    scheduler requires them too."""
+    mounted = {mount["name"] for container in every_container(pod) for mount in container.get("volumeMounts") or ()}
+    volumes = pod["spec"].get("volumes") or ()
+    return {each["name"] for each in volumes if not each.keys() & {"persistentVolumeClaim", "ephemeral"}} - mounted
+
+
 class PodVolumes:
     """All volumes of a pod. `update` replaces the pod in the context when it changes (for example its labels).
     disk: runs everything that changes the pod's directory."""
@@ -65,6 +74,7 @@ class PodVolumes:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._volumes: dict[str, Volume] = {}
+        self._ready: set[str] = set()
         self.disk = DiskQueue()
 
     def update(self, context: Context) -> None:
@@ -74,9 +84,10 @@ class PodVolumes:
             if isinstance(self._volumes.get(volume["name"]), FilesVolume):
                 self._volumes[volume["name"]] = make(volume, context)
 
-    async def setup(self) -> dict[str, str]:
-        """Create or refresh all volumes concurrently. Returns error messages by volume name; empty if all are ready."""
-        spec = self._context.pod["spec"].get("volumes") or ()
+    async def setup(self, skip: Collection[str] = ()) -> dict[str, str]:
+        """Create or refresh the volumes concurrently, except those named in `skip`. Returns error messages by volume
+        name; empty if all are ready."""
+        spec = [volume for volume in self._context.pod["spec"].get("volumes") or () if volume["name"] not in skip]
         budget = Budget()
 
         async def one(volume: Mapping[str, Any]) -> str | None:
@@ -90,6 +101,7 @@ class PodVolumes:
                     await self.disk.run(made.setup)
             except (VolumeError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 return str(error)
+            self._ready.add(name)
             return None
 
         results = await asyncio.gather(*(one(volume) for volume in spec))
@@ -114,6 +126,11 @@ class PodVolumes:
     def limited(self) -> bool:
         return any(v.usage_limit() is not None for v in self._volumes.values())
 
+    def groups(self) -> list[int]:
+        """The supplemental groups that the pod's PersistentVolumes ask for."""
+        groups = (volume.group() for volume in self._volumes.values() if isinstance(volume, Claim))
+        return sorted(group for group in groups if group is not None)
+
     def container_mounts(
         self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
     ) -> tuple[Mount, ...]:
@@ -121,15 +138,15 @@ class PodVolumes:
         Blocks. Raises ConfigError."""
         made = []
         for index, mount in enumerate(container.get("volumeMounts") or ()):
-            volume = self._volumes.get(mount["name"])
-            if volume is None:
+            if mount["name"] not in self._ready:
                 raise ConfigError(f'cannot find volume "{mount["name"]}" to mount into container "{container["name"]}"')
-            host = volume.path
+            volume = self._volumes[mount["name"]]
+            host = root = self._root(mount["name"])
             part = wanted_subpath(self._context.pod, container, mount, sources)
             if part:
                 place = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
                 try:
-                    host = subpath.bind(volume.path, part, place) if self._context.mounts else volume.path / part
+                    host = subpath.bind(root, part, place) if self._context.mounts else root / part
                 except (VolumeError, OSError) as error:
                     where = f'volumeMount "{mount["name"]}" of container "{container["name"]}"'
                     raise ConfigError(f"failed to prepare subPath for {where}: {error}") from None
@@ -147,6 +164,16 @@ class PodVolumes:
         if self._context.files:
             self._create_mount_points(container, made)
         return tuple(made)
+
+    def _root(self, name: str) -> Path:
+        """Where containers get a volume from. A hostPath propagates mounts only if the host has set it up so."""
+        context, volume = self._context, self._volumes[name]
+        if not context.mounts or isinstance(volume, HostPath) or not propagation.is_requested(context.pod, name):
+            return volume.path
+        try:
+            return propagation.shared(volume.path, context.pod_dir / "volume-shared" / name)
+        except OSError as error:
+            raise ConfigError(f'cannot prepare mount propagation for volume "{name}": {error}') from None
 
     def _create_mount_points(self, container: Mapping[str, Any], made: Sequence[Mount]) -> None:
         for mount, outer in zip(container.get("volumeMounts") or (), made, strict=False):

@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import math
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from knarr.kits import tree
 
+from ..security import UID_MAX
 from .base import Budget, Context, VolumeError
 from .host_path import HostPath
 from .ownership import is_owned, own
@@ -20,6 +22,7 @@ from .ownership import is_owned, own
 NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
 OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
+GROUP_ANNOTATION = "pv.beta.kubernetes.io/gid"
 SUPPORTED_OPTIONS = {"ro", "rw", "defaults"}
 PROTECTIVE_OPTIONS = {
     *("noexec", "nosuid", "nodev", "nosymfollow", "user", "users", "owner", "group"),
@@ -62,6 +65,11 @@ class Claim:
             kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NO_SOURCES]
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
         self._ready = True
+
+    def group(self) -> int | None:
+        """The group that the PersistentVolume gives to the processes of its pods."""
+        text = (self._volume.get("metadata", {}).get("annotations") or {}).get(GROUP_ANNOTATION, "")
+        return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) <= UID_MAX else None
 
     def _apply_mount_options(self) -> None:
         metadata = self._volume["metadata"]

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.quantity import amount, quantity, whole
-from knarr.pods import pod_total
 
 from .. import mounts
+from ..resources import pod_limits
 from .base import Budget, Context, VolumeError
 from .ownership import own
 
@@ -49,7 +49,7 @@ class EmptyDir:
         """The size of a tmpfs in bytes: the smallest of its own limit, the pod's and the node's memory; 0: the kernel's
         default, half of the memory."""
         limits = [whole(amount(self._context.sources().allocatable, "memory"))]
-        limits.append(pod_total(self._context.pod["spec"], "limits")["memory"])
+        limits.append(pod_limits(self._context.pod).memory)
         if self._spec.get("sizeLimit"):
             limits.append(whole(quantity(self._spec["sizeLimit"])))
         return min((limit for limit in limits if limit > 0), default=0)

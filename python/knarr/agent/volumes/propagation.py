@@ -1,0 +1,33 @@
+"""mountPropagation: runtimes need the volume to be on a shared mount, which the data directory is only under systemd.
+
+kubelet makes its whole directory a shared mount. Here only the volumes that need it get one, in the pod's directory, so
+that it ends with the pod.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from .. import mounts
+from ..podspec import every_container
+
+
+def is_requested(pod: Mapping[str, Any], volume: str) -> bool:
+    return any(
+        mount["name"] == volume and mount.get("mountPropagation") in ("HostToContainer", "Bidirectional")
+        for container in every_container(pod)
+        for mount in container.get("volumeMounts") or ()
+    )
+
+
+def shared(volume: Path, place: Path) -> Path:
+    """The volume on a shared mount: itself, or a bind mount at `place`. Repeating it is harmless. Raises OSError."""
+    if not mounts.mount_points(place):
+        if not volume.is_dir() or mounts.is_shared(volume):
+            return volume
+        place.mkdir(parents=True, exist_ok=True)
+        mounts.mount(str(volume), str(place), flags=mounts.MS_BIND)
+    mounts.mount("none", str(place), flags=mounts.MS_SHARED)
+    return place

@@ -1,0 +1,165 @@
+"""Goal: the agent starts and stops containers as kubelet does. Method: the whole agent with a hollow runtime, whose
+calls are recorded or held back."""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from unittest.mock import AsyncMock
+
+import pytest
+from knarr.agent.runtime import ExecResult, RuntimeCallError
+from polling import until
+
+from tests.cluster.agent.node import TestNode
+
+HOUR = 3600
+
+
+@pytest.fixture
+async def node(tmp_path):
+    async with TestNode(tmp_path, "hollow") as made:
+        yield made
+
+
+def spy(node, call):
+    wrapped = AsyncMock(wraps=getattr(node.agent.runtime, call))
+    setattr(node.agent.runtime, call, wrapped)
+    return wrapped
+
+
+def change(node, edit):
+    changed = copy.deepcopy(node.api.get("pods", "p"))
+    edit(changed["spec"])
+    changed["metadata"]["generation"] += 1
+    node.api.put("pods", changed)
+
+
+def waiting(node):
+    return node.container("p").get("state", {}).get("waiting", {})
+
+
+class SlowStops:
+    """Containers take until `done` to stop. asked: their grace periods, in the order of the calls."""
+
+    def __init__(self, node):
+        self.asked, self.done = {}, asyncio.Event()
+        self._runtime, self._stop = node.agent.runtime, node.agent.runtime.stop_container
+        self._runtime.stop_container = self.stop
+
+    async def stop(self, container_id, grace):
+        self.asked.setdefault((await self._runtime.container(container_id)).name, grace)
+        await self.done.wait()
+        await self._stop(container_id, grace)
+
+
+async def run_with_sidecars(node):
+    hook = {"lifecycle": {"preStop": {"exec": {"command": ["drain"]}}}}
+    sidecars = [{"name": name, "restartPolicy": "Always", **hook} for name in "ab"]
+    node.run("p", {}, initContainers=sidecars, terminationGracePeriodSeconds=HOUR)
+    await node.until_ready("p")
+    node.agent.runtime.exec_sync = AsyncMock(return_value=ExecResult(0, b"", b""))
+    return SlowStops(node)
+
+
+async def test_sidecars_run_their_hooks_at_once_and_stop_last(node) -> None:
+    stops = await run_with_sidecars(node)
+    node.api.delete("pods", "p", grace=HOUR)
+    await until(lambda: node.agent.runtime.exec_sync.await_count == 2 and stops.asked)
+    assert list(stops.asked) == ["c0"]
+    stops.done.set()
+    await node.until_gone("p")
+    assert list(stops.asked) == ["c0", "b", "a"]
+
+
+async def test_sidecars_get_no_grace_period_of_their_own(node) -> None:
+    stops = await run_with_sidecars(node)
+    node.api.delete("pods", "p", grace=1)
+    await until(lambda: len(stops.asked) == 3)
+    assert stops.asked == {"c0": 2, "a": 2, "b": 2}, "the least that any container gets"
+    stops.done.set()
+
+
+async def test_a_binary_variable_is_named_in_the_status(node) -> None:
+    node.api.put("secrets", {"metadata": {"name": "s"}, "data": {"KEY": "Yf/+Yg==", "TEXT": "w6k="}})
+    node.run("p", {"envFrom": [{"secretRef": {"name": "s"}}]})
+    await node.api.until(lambda: waiting(node).get("reason") == "CreateContainerError")
+    assert waiting(node)["message"].startswith("environment variable KEY is not valid UTF-8")
+
+
+async def test_a_new_image_does_not_wait_for_the_back_off_of_the_old_one(node, monkeypatch) -> None:
+    monkeypatch.setattr("knarr.agent.images.SHOW_ERROR_SECONDS", HOUR)
+    node.agent.runtime.pull_image = AsyncMock(side_effect=RuntimeCallError("not found"))
+    node.run("p", {"image": "typo"})
+    await node.api.until(lambda: waiting(node).get("reason") == "ErrImagePull")
+    change(node, lambda spec: spec["containers"][0].update(image="right:1"))
+    await node.until_ready("p")
+
+
+async def test_a_volume_that_no_container_mounts_need_not_exist(node) -> None:
+    node.run("p", {}, volumes=[{"name": "v", "secret": {"secretName": "missing"}}])
+    await node.until_ready("p")
+    debugger = {"name": "e", "image": "i:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+    change(node, lambda spec: spec.update(ephemeralContainers=[debugger]))
+    await node.until_event("p", "Warning", "Failed", 'Error: cannot find volume "v" to mount into container "e"')
+
+
+async def test_a_privileged_ephemeral_container_can_join_an_unprivileged_pod(node) -> None:
+    created = spy(node, "create_container")
+    node.run("p", {})
+    await node.until_ready("p")
+    debugger = {"name": "e", "image": "i:1", "securityContext": {"privileged": True}}
+    change(node, lambda spec: spec.update(ephemeralContainers=[debugger]))
+    await until(lambda: created.await_count == 2)
+    assert [call.args[2].security.privileged for call in created.await_args_list] == [False, True]
+
+
+async def test_containers_get_the_group_of_their_persistent_volume(node, monkeypatch) -> None:
+    volume = {"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": "1234"}}, "spec": {}}
+    monkeypatch.setattr("knarr.agent.pod_actions.volume_of", AsyncMock(return_value=volume))
+    created = spy(node, "create_container")
+    claim = {"name": "v", "persistentVolumeClaim": {"claimName": "d"}}
+    node.run("p", {}, volumes=[claim], securityContext={"fsGroup": 7})
+    await node.until_ready("p")
+    assert created.await_args.args[1].security.supplemental_groups == (7, 1234)
+
+
+async def test_a_critical_pod_is_not_evicted(node) -> None:
+    node.run("critical", {}, priority=2_000_000_000)
+    node.run("p", {})
+    await asyncio.gather(node.until_ready("critical"), node.until_ready("p"))
+    for worker in node.agent.workers.values():
+        worker.evict("over its limit")
+    await node.until_ended("p")
+    assert node.ready("critical")
+
+
+async def test_a_memory_limit_is_not_lowered_below_the_usage(node, monkeypatch) -> None:
+    def condition():
+        return next((c for c in node.status("p")["conditions"] if c["type"] == "PodResizeInProgress"), {})
+
+    def limit(memory):
+        change(node, lambda spec: spec["containers"][0].update(resources={"limits": {"memory": memory}}))
+
+    updated = spy(node, "update_container")
+    node.run("p", {"resources": {"limits": {"memory": "64Mi"}}})
+    await node.until_ready("p")
+    limit("4Mi")
+    await node.api.until(lambda: condition().get("reason") == "Error")
+    assert condition()["message"].endswith("memory limit (4194304) below current usage (8388608)")
+    limit("16Mi")
+    await node.api.until(lambda: not condition())
+    assert [call.args[1].memory for call in updated.await_args_list] == [16 << 20]
+
+
+async def test_a_resize_waits_for_the_container_that_it_restarts(node, monkeypatch) -> None:
+    policy = [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]
+    node.run("p", {"resources": {"limits": {"cpu": "100m"}}, "resizePolicy": policy})
+    await node.until_ready("p")
+    stops, check = SlowStops(node), AsyncMock()
+    monkeypatch.setattr("knarr.agent.resizer.Resizer._check_memory", check)
+    change(node, lambda spec: spec["containers"][0].update(resources={"limits": {"cpu": "200m"}}))
+    await until(lambda: stops.asked)
+    stops.done.set()
+    await node.api.until(lambda: node.container("p")["restartCount"] == 1)
+    assert check.await_count == 1
