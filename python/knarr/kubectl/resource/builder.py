@@ -137,7 +137,11 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
                     _check(document, source)
                 for item in flatten(document):
-                    _check_types(item, source)
+                    try:
+                        _check_types(item, source)
+                    except CommandError as error:
+                        _note(error, errors)
+                        continue
                     if not selector or matches(selector, item):
                         yield source, item
         except YamlError as error:
