@@ -1,8 +1,8 @@
 """The framework for operators, which knarr's own controllers use too.
 
-A controller declares the kinds and fields that it reads, and what it writes. `reconcile(views, key, now)` is a pure
-function that returns a Plan. The watches, the keys that a change affects, and the ClusterRole are derived from the
-declaration. docs/operators.md has an example.
+A controller declares the kinds and fields that it reads, and what it writes. `reconcile(views, key, now)` returns
+a Plan; it is a pure function, or `async` if it has effects outside the cluster. The watches, the keys that a change
+affects, and the ClusterRole are derived from the declaration. docs/operators.md has an example.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from knarr.controllers.runtime.wakes import (
     NamedByLabel,
     SelectedBy,
 )
+from knarr.kits.log_format import log_to_stderr
 
 __all__ = [
     "Controller",
@@ -53,6 +54,7 @@ def run(*controllers: Controller, kubeconfig: str | os.PathLike[str] | None = No
     from knarr.controllers.runtime import RunConfig
     from knarr.controllers.runtime import run as start
 
+    log_to_stderr()
     config = RunConfig(kubeconfig=kubeconfig, controllers=controllers, own_accounts=False)
     if lease:
         config.leader_elect, config.lease = True, lease

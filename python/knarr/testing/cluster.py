@@ -136,6 +136,14 @@ class Cluster:
         capacity = {"cpu": str(cpu), "memory": memory, "pods": str(pods)}
         return self.run(self._nodes.add(count, {"status": {"capacity": capacity}}))
 
+    def add_operator(self, *controllers: Controller) -> None:
+        """Run your own controllers beside the built-in ones, until the cluster stops."""
+        loop, stop = self._running()[1], asyncio.Event()
+        config = RunConfig(kubeconfig=self.kubeconfig, controllers=controllers, own_accounts=False)
+        operator = asyncio.run_coroutine_threadsafe(serve(config, stop), loop)
+        self._endings.callback(operator.result)
+        self._endings.callback(loop.call_soon_threadsafe, stop.set)
+
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Skip a period of time within a moment: Events expire, back-offs and deadlines end, nodes stay Ready.
 

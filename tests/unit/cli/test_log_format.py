@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 import pytest
-from knarr.cli.role import Fields
+from knarr.kits.log_format import Fields
 
 FORGED = "x\n2030-01-01T00:00:00.000 INFO forged\r\x1b[2J\x85\u2028"
 

@@ -71,7 +71,7 @@ def test_an_example_runs(code: str, knarr_cluster: Cluster, tmp_path: Path, monk
     for value in list(defined.values()):
         if not inspect.isfunction(value) or value.__module__ != "example":
             continue
-        if inspect.iscoroutinefunction(value):
+        if inspect.iscoroutinefunction(value) and not inspect.signature(value).parameters:
             asyncio.run(value())
         elif value.__name__.startswith("test_"):
             value(**({"knarr_cluster": knarr_cluster} if inspect.signature(value).parameters else {}))

@@ -21,7 +21,7 @@ A controller that only needs counts declares the fields by which the view should
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, get_type_hints
@@ -76,17 +76,18 @@ class Writes:
 @dataclass(frozen=True, slots=True)
 class Controller:
     """name: like kube-controller-manager's, without "-controller" if that has it too; account: its ServiceAccount in
-    kube-system. reconcile: a pure function. catalog: it reads the metadata of every resource, and may write any of
-    them. source: the source of its Events; by default its account. ownership: its keys are the uids of objects whose
-    owners are missing or being deleted, and of objects with dependents that are being deleted or have disappeared.
-    initial: keys that are queued at the start, for work that no change causes. extra_rules: RBAC beyond the declared
-    writes and reads."""
+    kube-system. reconcile: a pure function, or a coroutine function if it has effects outside the cluster. workers: how
+    many keys are processed at once. catalog: it reads the metadata of every resource, and may write any of them.
+    source: the source of its Events; by default its account. ownership: its keys are the uids of objects whose owners
+    are missing or being deleted, and of objects with dependents that are being deleted or have disappeared. initial:
+    keys that are queued at the start, for work that no change causes. extra_rules: RBAC beyond the declared writes and
+    reads."""
 
     name: str
     account: str
     watches: tuple[Watch, ...]
     writes: tuple[Writes, ...]
-    reconcile: Callable[[Views, str, datetime], Plan]
+    reconcile: Callable[[Views, str, datetime], Plan | Awaitable[Plan]]
     workers: int = 5
     catalog: bool = False
     source: str = ""

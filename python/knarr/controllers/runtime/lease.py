@@ -11,6 +11,8 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -64,11 +66,18 @@ async def _first(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
 
 
 class Election:
+    """client: nothing else may send requests with it from Python, because the renewal uses it in another thread."""
+
     def __init__(self, client: Client, name: str, identity: str) -> None:
         self._client = client
         self._name = name
         self._identity = identity
         self._observed: tuple[Any, float] = (None, 0.0)
+        self._valid_until = 0.0  # on the monotonic clock
+
+    def is_held(self) -> bool:
+        """Whether the last renewal is so recent that nobody else can have taken over."""
+        return time.monotonic() < self._valid_until
 
     async def acquire(self) -> None:
         """Return as the holder."""
@@ -79,14 +88,25 @@ class Election:
         _log.info("became leader", extra={"lease": self._name, "identity": self._identity})
 
     async def hold(self) -> None:
-        """Renew it until it is lost, then raise LostLease."""
-        renewed = time.monotonic()
-        while True:
-            await asyncio.sleep(_RETRY)
-            if await self._try():
-                renewed = time.monotonic()
-            elif time.monotonic() - renewed > _RENEW_DEADLINE:
-                raise LostLease(f"{self._name} could not be renewed for {_RENEW_DEADLINE:.0f} s")
+        """Renew it until it is lost, then raise LostLease. A thread does this, so that work that blocks the caller's
+        event loop does not cost the Lease."""
+        with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1, "knarr-lease") as thread:
+            renewal = loop.create_task(self._renew())
+            try:
+                await asyncio.shield(
+                    asyncio.wrap_future(thread.submit(loop.run_until_complete, asyncio.wait([renewal])))
+                )
+            finally:
+                loop.call_soon_threadsafe(renewal.cancel)
+        renewal.result()
+
+    async def _renew(self) -> None:
+        while self.is_held():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._valid_until - time.monotonic()):
+                    await asyncio.sleep(_RETRY)
+                    await self._try()
+        raise LostLease(f"{self._name} could not be renewed for {_RENEW_DEADLINE:.0f} s")
 
     async def release(self) -> None:
         """Release it, so that another candidate can take it at once."""
@@ -99,15 +119,18 @@ class Election:
             _log.info("could not release the lease", extra={"lease": self._name, "error": str(error)})
 
     async def _try(self) -> bool:
-        now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        now, sent = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"), time.monotonic()
         try:
             async with asyncio.timeout(_RENEW_DEADLINE / 2):
-                return await self._take(now)
+                if not await self._take(now):
+                    return False
         except (AlreadyExists, Conflict, TimeoutError):
             return False
         except ApiError as error:
             _log.warning("could not read the lease", extra={"lease": self._name, "error": str(error)})
             return False
+        self._valid_until = sent + _RENEW_DEADLINE
+        return True
 
     async def _take(self, now: str) -> bool:
         ours = {"holderIdentity": self._identity, "leaseDurationSeconds": _DURATION, "renewTime": now}

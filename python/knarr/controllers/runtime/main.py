@@ -12,6 +12,7 @@ import logging
 import os
 import signal
 import socket
+import threading
 import uuid
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
@@ -76,17 +77,18 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
         connection = connection.with_servers(*config.servers)
     if stop is None:
         stop = asyncio.Event()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    client = HttpClient(connection, user_agent="knarr-controllers")
-    election = Election(client, config.lease, f"{socket.gethostname()}_{uuid.uuid4()}") if config.leader_elect else None
-    try:
-        await lead(election, stop, lambda: _work(config, connection, client))
-    finally:
-        await client.close()
+        if threading.current_thread() is threading.main_thread():  # no other thread gets signals
+            for number in (signal.SIGTERM, signal.SIGINT):
+                asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    async with HttpClient(connection, user_agent="knarr-controllers") as client:
+        if not config.leader_elect:
+            return await lead(None, stop, lambda: _work(config, connection, client, lambda: True))
+        async with HttpClient(connection, user_agent="knarr-controllers") as lease_client:
+            election = Election(lease_client, config.lease, f"{socket.gethostname()}_{uuid.uuid4()}")
+            await lead(election, stop, lambda: _work(config, connection, client, election.is_held))
 
 
-async def _work(config: RunConfig, connection: Connection, client: HttpClient) -> None:
+async def _work(config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool]) -> None:
     """Keep the views up to date, and act on them: always, or while the server on this host leads."""
     controllers = load(config.controllers)
     settings = dict(config.settings)
@@ -101,7 +103,7 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient) -
     async def act(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
         try:
-            await _act(controllers, settings, client, sources, credentials, metrics)
+            await _act(controllers, settings, client, sources, credentials, metrics, may_act)
         finally:
             await credentials.close()
 
@@ -141,13 +143,16 @@ async def _act(
     sources: dict[Resource, Source],
     credentials: Credentials,
     metrics: Metrics,
+    may_act: Callable[[], bool],
 ) -> None:
     """Reconcile until cancelled, beginning with all existing keys."""
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
     try:
         for controller in controllers:
-            runner = Runner(controller, bind(controller, views, settings), sources, credentials.client, metrics)
+            runner = Runner(
+                controller, bind(controller, views, settings), sources, credentials.client, metrics, may_act
+            )
             for resource, subscription, wakes in subscribe(controller, views):
                 runner.connect(sources[resource], subscription, wakes)
             runners.append(runner)

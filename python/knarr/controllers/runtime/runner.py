@@ -37,12 +37,14 @@ _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old o
 # times as long as that reconcile took. If many pods start, this causes few reconciles of their owner.
 _REST_TIMES: Final = 15
 _REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
+_LEASE_POLL: Final = 0.1  # seconds
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
 _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
 
 
 class Runner:
-    """client: called once, at the first write. Returns a client with this controller's own user."""
+    """client: called once, at the first write. Returns a client with this controller's own user. may_act: whether
+    the process still holds its Lease."""
 
     def __init__(
         self,
@@ -51,7 +53,9 @@ class Runner:
         sources: dict[Resource, Source],
         client: Callable[[str], Awaitable[HttpClient]],
         metrics: Metrics,
+        may_act: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._may_act = may_act
         self.controller = controller
         self.queue = WorkQueue()
         self._views = views
@@ -134,14 +138,18 @@ class Runner:
                 task.cancel()
 
     async def _work(self) -> None:
-        while True:
+        worker = asyncio.current_task()
+        assert worker is not None
+        while not worker.cancelling():  # a reconcile may swallow the cancellation
             key = await self.queue.take()
             try:
                 if not self._must_wait(key):
                     await self._handle(key)
-            except (asyncio.CancelledError, GeneratorExit, KeyboardInterrupt, SystemExit):
+            except (GeneratorExit, KeyboardInterrupt, SystemExit):
                 raise
-            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception
+            except BaseException as error:  # a panic in the core is no Exception
+                if worker.cancelling():
+                    raise  # any other CancelledError comes from something that the reconcile has awaited
                 self._metrics.errors += 1
                 fields = {"controller": self.controller.name, "key": key, "error": str(error)}
                 _log.exception("reconcile failed", extra=fields)
@@ -196,12 +204,14 @@ class Runner:
         return True
 
     async def _handle(self, key: str) -> None:
+        await self._wait_for_lease()
         started = time.perf_counter()
         answers: dict[Question, Object | ApiError] = {}
-        while isinstance(plan := self._reconcile(key, answers), tuple):
+        while isinstance(plan := await self._reconcile(key, answers), tuple):
             asked = time.perf_counter()
             answers |= zip(plan, await self._ask(plan), strict=True)
             started += time.perf_counter() - asked
+        await self._wait_for_lease()
         if all(write.subresource == "status" for write in plan.writes):
             rest = min(max((time.perf_counter() - started) * _REST_TIMES, _REST_MIN), _REST_MAX)
             now = asyncio.get_running_loop().time()
@@ -223,19 +233,29 @@ class Runner:
         if persistent and failure.code in _REJECTED and not any(write.on_failure for write in plan.writes):
             await self._report_failure(key, failure.message)
 
-    def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...]:
-        """Returns the controller's decision, on views that do not change meanwhile; or the requests that it needs
-        first."""
+    async def _wait_for_lease(self) -> None:
+        """If the Lease was lost while the event loop was blocked, the workers run before they are cancelled."""
+        while not self._may_act():  # noqa: ASYNC110 - another thread renews it
+            await asyncio.sleep(_LEASE_POLL)
+
+    async def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...]:
+        """Returns the controller's decision, or the requests that it needs first."""
+        try:
+            plan = self._call(key, answers)
+            return plan if isinstance(plan, Plan) else await _awaited(plan)
+        except Unanswered as question:
+            return question.questions
+        except Outdated:
+            return Plan()
+
+    def _call(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | Awaitable[Plan]:
+        """Call reconcile on views that do not change until it returns."""
         started = time.perf_counter()
         for view in self._read:
             view.hold()
         try:
             views = self._views.answered(answers) if answers else self._views
             return self.controller.reconcile(views, key, clock.now())
-        except Unanswered as question:
-            return question.questions
-        except Outdated:
-            return Plan()
         finally:
             for view in self._read:
                 view.release()
@@ -330,6 +350,14 @@ class Runner:
             self._recorder = Recorder(client, self.controller.source or self.controller.account)
             self._tasks.add(asyncio.create_task(supervise(f"{self.controller.name}-events", self._recorder.run)))
         return client
+
+
+async def _awaited(result: object) -> Plan:
+    """In a task of its own, so that its timeouts and task groups cannot cancel the worker."""
+    plan = await asyncio.ensure_future(result) if isinstance(result, Awaitable) else result
+    if not isinstance(plan, Plan):
+        raise TypeError(f"reconcile must return a Plan, not {type(plan).__name__}")
+    return plan
 
 
 def _recent(times: dict[str, float], after: float) -> dict[str, float]:

@@ -1,0 +1,41 @@
+"""The format of knarr's logs: a time, a constant message, and fields."""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+
+STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+
+
+class Fields(logging.Formatter):
+    """A constant message followed by its fields: `watch expired resource=pods`.
+
+    Messages, fields and exceptions may contain users' text. So control characters are escaped, and the lines of a
+    traceback are indented: only a record begins at the start of a line.
+    """
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        fields = (f"{key}={quoted(value)}" for key, value in vars(record).items() if key not in STANDARD)
+        return printable(" ".join([super().formatMessage(record), *fields]))
+
+    def format(self, record: logging.LogRecord) -> str:
+        return "\n  ".join(map(printable, super().format(record).split("\n")))
+
+
+def printable(text: str) -> str:
+    return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+
+
+def quoted(value: object) -> str:
+    """A field's value, in quotes if it would not read as one word."""
+    text = str(value)
+    return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text
+
+
+def log_to_stderr() -> None:
+    """Log in this format, unless the program has configured logging itself."""
+    handler = logging.StreamHandler(sys.stderr)
+    handler.setFormatter(Fields("%(asctime)s.%(msecs)03d %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S"))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
