@@ -9,14 +9,17 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr._core import Snapshot as Core
+from knarr.client.errors import Forbidden
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Caller, Given, Plugin
+from knarr.scheduler.workloads import Priorities, expand, is_workload
 from knarr.sdk.objects import InputError, read
 from knarr.sdk.sync import SyncClient
 
 Made = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
 _BATCH: Final = 256  # pods that a plugin gets at once
 _REQUIRED: Final = ("nodes", "pods")
+_PRIORITY_CLASSES: Final = "priorityclasses.scheduling.k8s.io"
 _NAMESPACE: Final = "default"
 _GROUP: Final = "scheduling.x-k8s.io/pod-group"
 
@@ -46,17 +49,21 @@ class Snapshot:
         # What plugins are given; empty without plugins.
         self._pods: dict[tuple[str, str], Any] = {}
         self._nodes: dict[str, Any] = {}
-        self._put(objects)
+        self._priorities = Priorities()
+        self._put(_objects(objects, typed=True))
 
     @classmethod
     def of_cluster(cls, client: SyncClient, **options: Any) -> Snapshot:
         """The current state of a cluster. options: as for `Snapshot`."""
         objects: list[Any] = []
-        for kind in Core.kinds():
+        for kind in (*Core.kinds(), _PRIORITY_CLASSES):
             try:
                 objects += client.list(kind, "*")
             except InputError:  # the server lacks the kind
                 if kind in _REQUIRED:
+                    raise
+            except Forbidden:  # the cluster's own pods have their priorities already
+                if kind != _PRIORITY_CLASSES:
                     raise
         return cls(objects, **options)
 
@@ -72,9 +79,10 @@ class Snapshot:
     def decide(self, pods: Any = None, *, cpu: Any = None, memory: Any = None) -> Plan:
         """Find nodes for pods, which then count as placed there. Those that fit nowhere wait for the next call.
 
-        pods: a list of Pod objects; None: those that wait. With cpu (millicores) and memory (bytes), `pods` is one Pod,
-        and a copy of it is placed for each pair of numbers: numpy arrays of integers, or lists. The copies are named
-        NAME-0, NAME-1 and so on. Raises ValueError if a name is taken; then nothing was decided.
+        pods: Pods, and workloads that stand for their pods; None: those that wait. With cpu (millicores) and memory
+        (bytes), `pods` is one Pod, and a copy of it is placed for each pair of numbers: numpy arrays of integers, or
+        lists. Copies and a workload's pods are named NAME-0, NAME-1 and so on. Raises ValueError if a name is taken;
+        then nothing was decided.
         """
         if cpu is not None or memory is not None:
             return self._decide_alike(pods, cpu, memory)
@@ -84,7 +92,7 @@ class Snapshot:
             return self._decide(
                 names, objects, range(len(names)), lambda part, given: self._core.decide_waiting(len(part), given)
             )
-        objects = _objects(pods)
+        objects = self._new_pods(_objects(pods))
         names = [_name_of(pod) for pod in objects]
         order: Sequence[int] = range(len(names))
         if self._callers:
@@ -96,6 +104,24 @@ class Snapshot:
         return self._decide(
             names, objects, order, lambda part, given: self._core.decide([objects[index] for index in part], given)
         )
+
+    def _new_pods(self, objects: list[Any]) -> list[Any]:
+        """The pods that these objects stand for. Raises InputError for other kinds."""
+        owners: list[Any] = []
+        pods: list[Any] = []
+        for item in objects:
+            if item.get("kind", "Pod") == "Pod":
+                pods.append(item)
+            elif is_workload(item):
+                its_owners, its_pods = expand(item)
+                owners += its_owners
+                pods += its_pods
+            else:
+                raise InputError(f"{item['kind']} {_name_of(item)[1]} has no pods to place: pass it to Snapshot()")
+        pods = [self._priorities.resolve(pod) for pod in pods]
+        if owners:
+            self._core.put(owners)
+        return pods
 
     def _decide(
         self, names: list[tuple[str, str]], objects: list[Any], order: Sequence[int], decide: Callable[..., Made]
@@ -124,11 +150,13 @@ class Snapshot:
         return Plan(names, nodes, memoryview(positions), reasons, evicted)
 
     def _decide_alike(self, pod: Any, cpu: Any, memory: Any) -> Plan:
-        if not isinstance(pod, Mapping) or cpu is None or memory is None:
+        if not isinstance(pod, Mapping) or pod.get("kind", "Pod") != "Pod" or cpu is None or memory is None:
             raise TypeError("cpu and memory are given together, with one Pod")
         if self._callers:
             raise ValueError("plugins need a Pod object for each pod, not cpu and memory")
-        made, reasons, gone = self._core.decide_alike(pod, _numbers(cpu), _numbers(memory))
+        made, reasons, gone = self._core.decide_alike(
+            self._priorities.resolve(dict(pod)), _numbers(cpu), _numbers(memory)
+        )
         namespace, name = _name_of(pod)
         positions = memoryview(made).cast("i")
         names = [(namespace, f"{name}-{number}") for number in range(len(positions))]
@@ -161,15 +189,19 @@ class Snapshot:
         other = object.__new__(Snapshot)
         other._core, other._callers = self._core.fork(), self._callers
         other._pods, other._nodes = dict(self._pods), dict(self._nodes)
-        other._put(add)
+        other._priorities = self._priorities
+        added = _objects(add, typed=True)
+        other._put([item for item in added if not is_workload(item)])
+        other._put(other._new_pods([item for item in added if is_workload(item)]))
         for names, gone in ((drain, False), (remove, True)):
             for name in [names] if isinstance(names, str) else names:
                 if not other._core.drain(name, gone):
                     raise ValueError(f"there is no node {name!r}")
         return other.decide()
 
-    def _put(self, objects: Any) -> None:
-        found = _objects(objects, typed=True)
+    def _put(self, objects: list[Any]) -> None:
+        self._priorities = self._priorities.with_classes(objects)
+        found = [self._priorities.resolve(item) for item in objects]
         self._core.put(found)
         if self._callers:
             self._pods.update((_name_of(item), item) for item in found if item.get("kind") == "Pod")
@@ -179,7 +211,8 @@ class Snapshot:
 def _objects(given: Any, typed: bool = False) -> list[Any]:
     """Lists of dicts are used as they are, because there may be very many. typed: each must say its kind."""
     if isinstance(given, list) and all(
-        isinstance(item, dict) and item.get("kind", "" if typed else "Pod") not in ("", "List") for item in given
+        isinstance(item, dict) and item.get("kind", "" if typed else "Pod") not in ("", "List", "PodList")
+        for item in given
     ):
         return given
     return read(given)

@@ -57,6 +57,54 @@ def test_a_pod_that_an_api_server_would_refuse_is_refused() -> None:
         Snapshot([pod("p", topologySpreadConstraints=[skew])])
 
 
+def workload(kind: str, **spec: Any) -> dict[str, Any]:
+    labels = {"app": "web"}
+    template = {"metadata": {"labels": labels}, "spec": pod("")["spec"]}
+    return {
+        "apiVersion": "batch/v1" if kind == "Job" else "apps/v1",
+        "kind": kind,
+        "metadata": {"name": "web"},
+        "spec": {"selector": {"matchLabels": labels}, "template": template, **spec},
+    }
+
+
+def test_a_workload_stands_for_its_pods() -> None:
+    snapshot = Snapshot([node("a", 2)])
+    assert list(snapshot.whatif(add=[workload("Job", parallelism=5, completions=2)])) == ["a", "a"]
+    assert list(snapshot.whatif(add=[workload("StatefulSet")])) == ["a"]
+    plan = snapshot.decide([workload("Deployment", replicas=3)])
+    assert (list(plan), plan.pods[2]) == (["a", "a", None], ("default", "web-2"))
+    assert "Insufficient cpu" in plan.reasons[2]
+
+
+def test_the_pods_of_a_deployment_are_spread() -> None:
+    nodes = [node(name, cpu, **{"kubernetes.io/hostname": name}) for name, cpu in (("a", 100), ("b", 200))]
+    snapshot = Snapshot(nodes)
+    snapshot.decide([workload("Deployment", replicas=2)])
+    scores = {report.scores["PodTopologySpread"] for report in snapshot.explain("web-1").nodes.values()}
+    assert len(scores) == 2
+
+
+def test_what_cannot_be_placed_is_rejected() -> None:
+    for item, message in (
+        ({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}, "ConfigMap c has no pods to place"),
+        (workload("DaemonSet"), "DaemonSet web is not supported"),
+        (workload("Deployment", replicas="3"), "replicas of a Deployment must be a whole number"),
+        (pod("p", priorityClassName="none"), "no PriorityClass 'none'"),
+    ):
+        with pytest.raises(InputError, match=message):
+            Snapshot([node("a")]).decide([item])
+
+
+def test_a_priority_class_gives_the_right_to_preempt() -> None:
+    high = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 9}
+    polite = high | {"metadata": {"name": "polite"}, "preemptionPolicy": "Never"}
+    snapshot = Snapshot([node("a", 1), pod("low", nodeName="a"), high, polite])
+    assert list(snapshot.whatif(add=[pod("p", priorityClassName="polite")])) == [None]
+    plan = snapshot.decide([pod("p", priorityClassName="high")])
+    assert (list(plan), plan.evicted) == (["a"], [("default", "low", "a")])
+
+
 def test_an_explanation_has_the_reasons_and_scores_of_every_node() -> None:
     snapshot = Snapshot([node("a", 4), node("b", 4), node("c", 1)])
     snapshot.decide([pod("first", 4), pod("second", 2), pod("third", 9)])

@@ -1,0 +1,84 @@
+"""What a cluster does between a manifest and the scheduler: controllers create pods, and admission sets priorities."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+from knarr.client.errors import InputError
+
+Object = dict[str, Any]
+
+_REPLICATED: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
+_WORKLOADS: Final = {
+    "": ("ReplicationController",),
+    "apps": ("DaemonSet", "Deployment", "ReplicaSet", "StatefulSet"),
+    "batch": ("CronJob", "Job"),
+}
+_SYSTEM_PRIORITIES: Final = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
+
+
+def is_workload(item: Mapping[str, Any]) -> bool:
+    return item.get("kind") in _WORKLOADS.get(item.get("apiVersion", "").rpartition("/")[0], ())
+
+
+def expand(item: Object) -> tuple[list[Object], list[Object]]:
+    """The owner by which the scheduler spreads a workload's pods, if any; and the pods that run at once, named NAME-0,
+    NAME-1 and so on. Raises InputError."""
+    kind, meta, spec = item["kind"], item.get("metadata") or {}, item.get("spec") or {}
+    name, namespace = meta.get("name") or "", meta.get("namespace") or "default"
+    if kind == "DaemonSet":
+        raise InputError(f"DaemonSet {name} is not supported: add a Pod with spec.nodeName for each of its nodes")
+    if kind == "CronJob":
+        spec = (spec.get("jobTemplate") or {}).get("spec") or {}
+    template = spec.get("template")
+    if not isinstance(template, Mapping):
+        raise InputError(f"{kind} {name} has no pod template")
+    count = _count(item, spec, "replicas" if kind in _REPLICATED else "parallelism", 1)
+    pod_meta = {**(template.get("metadata") or {}), "namespace": namespace}
+    owners = []
+    if kind in _REPLICATED:
+        owners = [item | {"kind": "ReplicaSet"} if kind == "Deployment" else item]
+        reference = {"apiVersion": item["apiVersion"], "kind": owners[0]["kind"], "name": name, "controller": True}
+        pod_meta["ownerReferences"] = [reference | {"uid": meta.get("uid") or name}]
+    else:
+        count = 0 if spec.get("suspend") else min(count, _count(item, spec, "completions", count))
+    pod = {"apiVersion": "v1", "kind": "Pod", "spec": template.get("spec") or {}}
+    return owners, [pod | {"metadata": pod_meta | {"name": f"{name}-{number}"}} for number in range(count)]
+
+
+def _count(item: Object, spec: Object, field: str, default: int) -> int:
+    count: object = default if spec.get(field) is None else spec[field]
+    if not isinstance(count, int) or count < 0:
+        raise InputError(f"{field} of a {item['kind']} must be a whole number, at least 0, not {count!r}")
+    return count
+
+
+class Priorities:
+    """The PriorityClasses of a snapshot. Source: kubernetes `plugin/pkg/admission/priority`."""
+
+    def __init__(self, classes: Mapping[str, Object] | None = None) -> None:
+        self._classes = dict(classes or {name: {"value": value} for name, value in _SYSTEM_PRIORITIES.items()})
+        defaults = (each for each in self._classes.values() if each.get("globalDefault"))
+        self._default = min(defaults, key=lambda each: each.get("value", 0), default=None)
+
+    def with_classes(self, objects: Iterable[Object]) -> Priorities:
+        """These classes, and those among the objects."""
+        added = {item["metadata"]["name"]: item for item in objects if item.get("kind") == "PriorityClass"}
+        return Priorities(self._classes | added)
+
+    def resolve(self, item: Object) -> Object:
+        """A new pod with the priority of its class. Other objects, and pods that have a priority, are not changed.
+        Raises InputError."""
+        spec = item.get("spec")
+        if item.get("kind", "Pod") != "Pod" or not isinstance(spec, dict) or spec.get("priority") is not None:
+            return item
+        name = spec.get("priorityClassName")
+        if name and name not in self._classes:
+            pod = (item.get("metadata") or {}).get("name")
+            raise InputError(f"pod {pod}: the snapshot has no PriorityClass {name!r}")
+        chosen = self._classes[name] if name else self._default
+        if chosen is None:
+            return item
+        policy = {"preemptionPolicy": chosen.get("preemptionPolicy") or "PreemptLowerPriority"}
+        return item | {"spec": policy | spec | {"priority": chosen.get("value", 0)}}
