@@ -223,3 +223,7 @@ def test_another_address_makes_other_kubeconfigs(config: Config) -> None:
     assert "192.0.2.2" in names(pki.read_certificate(leaf(moved)))
     assert "192.0.2.2" in names(pki.read_certificate(leaf(moved, "kubelet")))
     assert (moved.paths.pki / "ca.crt").read_bytes() == before
+
+
+def test_the_administrators_key_is_in_the_format_that_java_clients_read(config: Config) -> None:
+    assert b"-----BEGIN EC PRIVATE KEY-----" in decoded(config.paths.admin_kubeconfig)

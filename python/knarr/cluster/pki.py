@@ -212,7 +212,8 @@ def ensure_leaf(
             pass  # a damaged certificate is treated like a missing one, because nothing depends on it
     made_key = make_key()
     made = sign(leaf, made_key.public_key(), authority, authority_key)
-    write_private(key, pem_of_key(made_key))
+    # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
+    write_private(key, pem_of_key(made_key, sec1=leaf.file == "admin"))
     write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
 
 

@@ -124,5 +124,7 @@ def key_hash(certificate: bytes) -> str:
     return f"sha256:{hashlib.sha256(spki).hexdigest()}"
 
 
-def pem_of_key(key: ec.EllipticCurvePrivateKey) -> bytes:
-    return key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+def pem_of_key(key: ec.EllipticCurvePrivateKey, *, sec1: bool = False) -> bytes:
+    """sec1: as `EC PRIVATE KEY` instead of PKCS #8."""
+    form = serialization.PrivateFormat.TraditionalOpenSSL if sec1 else serialization.PrivateFormat.PKCS8
+    return key.private_bytes(PEM, form, serialization.NoEncryption())
