@@ -32,16 +32,20 @@ _TIMEOUT: Final = 5.0  # seconds
 _AT_ONCE: Final = 32  # nodes
 _PORT: Final = 10250
 _NODE: Final = ("", "", "")
-_SAMPLE: Final = re.compile(r"^(node|container)_(cpu_usage_seconds_total|memory_working_set_bytes)(\{.*\})? (\S+)")
+_SAMPLE: Final = re.compile(
+    r"^(node|container)_(cpu_usage_seconds_total|memory_working_set_bytes)(\{.*\})? (\S+)( \d+)?"
+)
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
 
 class Sample(NamedTuple):
-    """A node's counters at a time of this process's clock. cpu: seconds; memory: bytes."""
+    """A node's counters at a time of this process's clock. cpu: seconds; memory: bytes. measured: when the node read
+    each CPU counter, in seconds of its own clock. A kubelet repeats a reading for some seconds."""
 
     at: float
     cpu: dict[Container, float]
     memory: dict[Container, float]
+    measured: dict[Container, float]
 
 
 class Use(NamedTuple):
@@ -64,25 +68,28 @@ class Figures(NamedTuple):
 
 def read(text: str, at: float) -> Sample:
     """Parse the needed metrics from Prometheus' text format."""
-    sample = Sample(at, {}, {})
+    sample = Sample(at, {}, {}, {})
     for line in text.splitlines():
         if found := _SAMPLE.match(line):
-            of, what, labels, value = found.groups()
+            of, what, labels, value, milliseconds = found.groups()
             named = dict(_LABEL.findall(labels or ""))
             who = (named["namespace"], named["pod"], named["container"]) if of == "container" else _NODE
             (sample.cpu if what.startswith("cpu") else sample.memory)[who] = float(value)
+            if what.startswith("cpu"):
+                sample.measured[who] = int(milliseconds) / 1000 if milliseconds else at
     return sample
 
 
 def between(before: Sample, after: Sample) -> Figures:
-    """The usage between two samples. Containers that started or restarted in between are left out."""
-    seconds = after.at - before.at
+    """The usage between two samples. Containers that started or restarted in between are left out, and so are
+    those without a new reading."""
     used = {}
     for who, cpu in after.cpu.items():
         spent = cpu - before.cpu.get(who, float("inf"))
-        if spent >= 0 and who in after.memory:
+        seconds = after.measured[who] - before.measured.get(who, float("inf"))
+        if spent >= 0 and seconds > 0 and who in after.memory:
             used[who] = Use(int(spent / seconds * 1e9), int(after.memory[who]))
-    return Figures(seconds, used)
+    return Figures(after.at - before.at, used)
 
 
 class Usage:

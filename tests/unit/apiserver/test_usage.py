@@ -10,23 +10,33 @@ from knarr.apiserver.usage import Usage, Use, between, hollow, read
 
 TEXT = """# HELP container_cpu_usage_seconds_total Cumulative cpu time
 # TYPE container_cpu_usage_seconds_total counter
-container_cpu_usage_seconds_total{{container="c",namespace="n",pod="p"}} {cpu} 1700000000000
+container_cpu_usage_seconds_total{{container="c",namespace="n",pod="p"}} {cpu} {ms}
 container_memory_working_set_bytes{{container="c",namespace="n",pod="p"}} 1048576 1700000000000
 container_start_time_seconds{{container="c",namespace="n",pod="p"}} 1.7e9
-node_cpu_usage_seconds_total {node} 1700000000000
+node_cpu_usage_seconds_total {node} {ms}
 node_memory_working_set_bytes 2097152 1700000000000
-pod_cpu_usage_seconds_total{{namespace="n",pod="p"}} {cpu} 1700000000000
+pod_cpu_usage_seconds_total{{namespace="n",pod="p"}} {cpu} {ms}
 """
 
 
+def sample(at: float, cpu: float, node: float, measured: float | None = None) -> usage.Sample:
+    return read(TEXT.format(cpu=cpu, node=node, ms=int((measured or at) * 1000)), at)
+
+
+def test_cpu_is_divided_by_the_time_between_the_nodes_own_readings() -> None:
+    first = sample(5.0, 10, 100, measured=1000)
+    assert between(first, sample(6.0, 15, 120, measured=1010)).node == Use(2_000_000_000, 2 << 20)
+    assert between(first, sample(6.0, 10, 100, measured=1000)).used == {}
+
+
 def test_cpu_is_the_difference_of_two_counters() -> None:
-    figures = between(read(TEXT.format(cpu=10, node=100), 5.0), read(TEXT.format(cpu=12.5, node=110), 10.0))
+    figures = between(sample(5.0, 10, 100), sample(10.0, 12.5, 110))
     assert figures.used["n", "p", "c"] == Use(500_000_000, 1 << 20)
     assert figures.node == Use(2_000_000_000, 2 << 20)
 
 
 def test_a_container_that_started_anew_has_no_figures_yet() -> None:
-    figures = between(read(TEXT.format(cpu=10, node=100), 5.0), read(TEXT.format(cpu=1, node=110), 10.0))
+    figures = between(sample(5.0, 10, 100), sample(10.0, 1, 110))
     assert ("n", "p", "c") not in figures.used
     assert figures.node is not None
 
@@ -39,7 +49,7 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
         if node["metadata"]["name"] in down:
             raise OSError("refused")
         asked.append(now)
-        return TEXT.format(cpu=now / 2, node=now)
+        return TEXT.format(cpu=now / 2, node=now, ms=int(now * 1000))
 
     def sleep(seconds: float) -> None:
         nonlocal now
