@@ -9,9 +9,11 @@ import ipaddress
 import logging
 import threading
 import time
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from knarr.apiserver import bootstrap
+from knarr.apiserver.bootstrap.objects import publish_client_ca
 from knarr.apiserver.local import Local
 from knarr.apiserver.policies import TypeChecks
 
@@ -59,6 +61,7 @@ class Leading:
         if term != self._term:
             network = ipaddress.ip_network(options.service_cidr)
             bootstrap.ensure(local, network, options.port)
+            publish_client_ca(local, (Path(options.pki_dir) / "ca.crt").read_text())
             self._published = ([], 0.0)
             self._term = term
         masters, written = self._masters(), self._published[1]

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
-from knarr.apiserver.bootstrap.objects import mend
+from knarr.apiserver.bootstrap.objects import mend, publish_client_ca
 
 GET = {"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}
 LIST = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}
@@ -32,3 +33,17 @@ def test_nothing_is_written_where_nothing_lacks() -> None:
 
 def test_an_aggregated_role_is_the_controller_s() -> None:
     assert mend(listed(role()), role(GET, aggregationRule={"clusterRoleSelectors": []})) is None
+
+
+def test_the_ca_of_clients_is_published_beside_what_others_have_added() -> None:
+    local = Mock(**{"get.return_value": None})
+    publish_client_ca(local, "ours\n")
+    (created,) = local.create.call_args.args
+    assert created["metadata"] == {"name": "extension-apiserver-authentication", "namespace": "kube-system"}
+    assert created["data"] == {"client-ca-file": "ours\n"}
+    local.get.return_value = created
+    publish_client_ca(local, "ours\n")
+    local.update.assert_not_called()
+    local.get.return_value = created | {"data": {"client-ca-file": "theirs\n", "other": "x"}}
+    publish_client_ca(local, "ours\n")
+    assert local.update.call_args.args[0]["data"] == {"client-ca-file": "ours\ntheirs\n", "other": "x"}

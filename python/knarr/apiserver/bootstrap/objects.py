@@ -181,6 +181,16 @@ def publish(local: Local, masters: list[str], port: int) -> None:
     put(local, slice_, ("endpoints", "ports"))
 
 
+def publish_client_ca(local: Local, authority: str) -> None:
+    """Tell servers that are built on k8s.io/apiserver, such as a second scheduler, whose client certificates to accept.
+    What others have added to the ConfigMap stays."""
+    metadata = {"name": "extension-apiserver-authentication", "namespace": "kube-system"}
+    desired = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
+    data = (local.get(desired) or {}).get("data") or {}
+    if authority not in (bundle := data.get("client-ca-file", "")):
+        put(local, desired | {"data": data | {"client-ca-file": authority + bundle}}, ("data",))
+
+
 def dns_service(address: str) -> Object:
     """Service kube-system/kube-dns: each node answers it itself, so it selects nothing."""
     return {
