@@ -79,6 +79,9 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
     checks: list[Write] = []
     for owner in row.owners or []:
         where = views.catalog.of_kind(owner.get("apiVersion", ""), owner.get("kind", ""))
+        if where is None and owner.get("uid") == gone:
+            # A CRD goes right after its objects. The last view tells a deleted owner from one that is only not served.
+            where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
             plan.requeue_after = _UNKNOWN_PERIOD
             if not _discovered(views):

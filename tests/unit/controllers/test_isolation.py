@@ -104,3 +104,4 @@ async def test_the_catalog_keeps_the_views_of_an_aggregated_api_that_is_down() -
         await sources.synced.wait()
         running.cancel()
     assert (list(sources.catalog.entries), sources.catalog.unlisted, sources.catalog.complete) == ([boats], [], False)
+    assert list(sources.catalog.former) == [("air.example", "Kite")]

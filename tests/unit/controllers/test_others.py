@@ -490,3 +490,11 @@ def test_a_namespace_stays_until_the_server_confirms_that_it_is_empty(
     assert (plan.writes[-1].subresource == "finalize") == finalized == (plan.requeue_after is None)
     failing = [c["message"] for c in plan.writes[0].body["status"]["conditions"] if c["status"] == "True"]
     assert failing == (["cannot list configmaps: down"] if isinstance(response, ApiError) else [])
+
+
+@pytest.mark.parametrize(("owners", "writes"), [([], [("delete", "p", "Background")]), ([meta("r")], [])])
+def test_dependents_go_with_an_owner_that_was_deleted_just_before_its_kind(owners: list[Any], writes: Any) -> None:
+    views = catalog(pods=[meta("p", ownerReferences=[owner("r")])], replicasets=owners)
+    views.catalog.former["apps", "ReplicaSet"] = REPLICA_SETS, views.catalog.entries.pop(REPLICA_SETS)
+    assert collected(views, "r") == writes
+    assert collected(views, "p") == [], "the owner may be newer than the last view"

@@ -202,13 +202,15 @@ class Views:
 class Catalog:
     """Every resource of the server that can be listed and deleted. entries: those with a view of their metadata.
     unseen: those without (events). complete: whether discovery succeeded for all groups; failures: its errors for the
-    others. unlisted: the errors for resources that may have dependents, but no view yet."""
+    others. unlisted: the errors for resources that may have dependents, but no view yet. former: the last views of
+    resources that have left, by group and kind."""
 
     entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)
     unseen: list[Resource] = field(default_factory=list)
     complete: bool = False
     failures: list[str] = field(default_factory=list)
     unlisted: list[str] = field(default_factory=list)
+    former: dict[tuple[str, str], tuple[Resource, Lens[Meta]]] = field(default_factory=dict)
 
     def of_kind(self, api_version: str, kind: str) -> tuple[Resource, Lens[Meta]] | None:
         """The resource that an owner reference names. The version may be another one of the same group."""

@@ -180,6 +180,9 @@ class CatalogSources:
         fresh = [source for source in fresh if source.resource not in unlisted]
         entries = {resource: lens for resource, lens in entries.items() if resource not in unlisted}
         gone = [resource for resource in self.catalog.entries if resource not in entries]
+        self.catalog.former |= {(each.group, each.kind): (each, self.catalog.entries[each]) for each in gone}
+        for resource in entries:
+            self.catalog.former.pop((resource.group, resource.kind), None)
         self.catalog.entries, self.catalog.unseen = entries, unseen
         for resource in gone:
             self._on_gone(resource)
