@@ -69,10 +69,15 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
         wrong = "block volumes are not supported"
     elif claim.get("dataSource") or claim.get("dataSourceRef"):
         wrong = "dataSource is not supported"
+    elif any((claim.get("selector") or {}).values()):
+        wrong = "a selector only chooses among existing volumes"
     if wrong or node is None:
         text = f'failed to provision volume with StorageClass "{found.name}": {wrong}'
         plan.events.append(Event(regarding, "ProvisioningFailed", text, "Warning"))
         return
+    if found.parameters:
+        text = f'the parameters {", ".join(sorted(found.parameters))} of StorageClass "{found.name}" have no effect'
+        plan.events.append(Event(regarding, "ParametersIgnored", text, "Warning"))
     name = f"pvc-{claim.uid}"
     here = {"key": _HOST, "operator": "In", "values": [(node.labels or {}).get(_HOST, node.name)]}
     body: Object = {

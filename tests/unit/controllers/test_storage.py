@@ -125,6 +125,7 @@ def test_a_folder_is_made_where_the_first_pod_runs_and_goes_with_its_claim() -> 
         ({"accessModes": ["ReadWriteMany"]}, "can only be ReadWriteOnce"),
         ({"volumeMode": "Block"}, "block volumes are not supported"),
         ({"dataSource": {"kind": "PersistentVolumeClaim", "name": "x"}}, "dataSource is not supported"),
+        ({"selector": {"matchLabels": {"disk": "fast"}}}, "a selector only chooses among existing volumes"),
     ],
 )
 def test_what_a_folder_cannot_be_is_said(changed: dict[str, Any], why: str) -> None:
@@ -293,3 +294,12 @@ def test_an_ephemeral_claim_does_not_wait_for_a_stopped_pod_that_waits_for_it(gr
     w.end(pod, grace=grace)
     w.settle()
     assert bool(w.of(CLAIMS)) is stays
+
+
+def test_the_parameters_of_a_class_are_reported_as_ignored() -> None:
+    w = world()
+    w.put(STORAGE_CLASSES, w.of(STORAGE_CLASSES)[0] | {"parameters": {"nodePath": "/data"}})
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    assert ("ParametersIgnored", 'the parameters nodePath of StorageClass "local-path" have no effect') in w.events
+    assert len(w.of(VOLUMES)) == 1

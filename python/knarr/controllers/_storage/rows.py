@@ -91,6 +91,7 @@ class Class(NamedTuple):
     binding: Annotated[str | None, "volumeBindingMode"]
     grows: Annotated[bool | None, "allowVolumeExpansion"]
     mount_options: Annotated[list[str] | None, "mountOptions"]
+    parameters: Annotated[dict[str, str] | None, "parameters"]
 
     @property
     def waits(self) -> bool:
