@@ -4,9 +4,9 @@
     kubernetes.io/kube-apiserver-client-kubelet   client certificates for nodes
     kubernetes.io/kubelet-serving                 server certificates for nodes
 
-Requests for other signers are ignored. Requests are never approved automatically: knarr's nodes get their certificates
-when they join. Without the setting `signing_key` nothing is signed. Source: kubernetes
-`pkg/controller/certificates/{signer,cleaner}`.
+Requests for other signers are ignored. Only a kubelet's client certificate can be approved automatically
+(`_certificates/approval.py`); knarr's own nodes get theirs when they join. Without the setting `signing_key` nothing is
+signed. Source: kubernetes `pkg/controller/certificates/{signer,cleaner}`.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from knarr.controllers.runtime.wakes import Itself
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
 _PENDING_MAX: Final = timedelta(hours=24)
+_REVIEW_SECONDS: Final = 30.0  # until a sender that lacked the permission is reviewed again
 
 
 class Request(NamedTuple):
@@ -48,6 +49,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan.requeue_after = left = _seconds_left(found, now)
     if left is not None and left <= 0:
         return Plan([Write("delete", *where, uid=found.uid, revision=found.revision, missing_ok=True)])
+    if found.spec["signerName"] == KUBELET_CLIENT and not found.conditions and not found.certificate:
+        from knarr.controllers._certificates import approval
+
+        plan.requeue_after = _REVIEW_SECONDS
+        if approved := approval.condition(views, found.spec):
+            decided = {"status": {"conditions": [approved | _times(now)]}}
+            plan.writes.append(Write("patch", *where, decided, "approval", uid=found.uid, revision=found.revision))
     authority, signing_key = (views.settings.get(name) for name in ("root_ca", "signing_key"))
     if authority and signing_key and _awaits_signature(found):
         body = {"status": _sign(found, str(authority), str(signing_key), now)}
@@ -69,8 +77,11 @@ def _sign(found: Request, authority: str, signing_key: str, now: datetime) -> Ob
         return {"certificate": base64.b64encode(signers.issue(found.spec, authority, signing_key, now)).decode()}
     except signers.Rejected as error:
         failed = {"type": "Failed", "status": "True", "reason": "SignerValidationFailure", "message": str(error)}
-        times = {"lastUpdateTime": format_time(now), "lastTransitionTime": format_time(now)}
-        return {"conditions": [*(found.conditions or ()), failed | times]}
+        return {"conditions": [*(found.conditions or ()), failed | _times(now)]}
+
+
+def _times(now: datetime) -> Object:
+    return {"lastUpdateTime": format_time(now), "lastTransitionTime": format_time(now)}
 
 
 def _seconds_left(found: Request, now: datetime) -> float | None:
@@ -94,6 +105,7 @@ CONTROLLER = Controller(
     writes=(
         Writes(SIGNING_REQUESTS, ("delete",)),
         Writes(SIGNING_REQUESTS, ("patch",), "status", ("status.certificate",)),
+        Writes(SIGNING_REQUESTS, ("patch",), "approval"),
     ),
     reconcile=reconcile,
     extra_rules=(
@@ -103,5 +115,12 @@ CONTROLLER = Controller(
             "resourceNames": list(_SIGNERS),
             "verbs": ["sign"],
         },
+        {
+            "apiGroups": ["certificates.k8s.io"],
+            "resources": ["signers"],
+            "resourceNames": [KUBELET_CLIENT],
+            "verbs": ["approve"],
+        },
+        {"apiGroups": ["authorization.k8s.io"], "resources": ["subjectaccessreviews"], "verbs": ["create"]},
     ),
 )

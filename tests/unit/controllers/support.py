@@ -43,6 +43,7 @@ class World:
         self.subscriptions = [(c, *entry) for c in controllers for entry in subscribe(c, self.sources)]
         self.events: list[tuple[str, str]] = []
         self.asked: list[str] = []
+        self.allowed: set[tuple[str, str]] = set()  # users, each with a subresource
         self.stalled: set[Resource] = set()  # their views miss all changes
         self._again: set[tuple[str, str]] = set()
 
@@ -82,7 +83,10 @@ class World:
                 return Plan()
 
     def respond(self, question: Question) -> Object | ApiError:
-        """The server's response to a get of an object, or a list of pods."""
+        """The server's response to a get of an object, a list of pods, or an access review."""
+        if question.path.endswith("/subjectaccessreviews"):
+            spec = json.loads(question.body)["spec"]
+            return {"status": {"allowed": (spec["user"], spec["resourceAttributes"]["subresource"]) in self.allowed}}
         for (resource, namespace, name), item in self.objects.items():
             if question.path == resource.path(namespace, name):
                 return item

@@ -166,3 +166,27 @@ def test_requests_go_in_time() -> None:
     w.look_again("certificatesigningrequest-signing", "/r")
     w.settle()
     assert w.of(SIGNING_REQUESTS) == []
+
+
+@pytest.mark.parametrize(
+    ("sender", "permission", "subject", "signer", "approved"),
+    [
+        ("token", "nodeclient", NODE, KUBELET, True),
+        ("system:node:a", "selfnodeclient", NODE, KUBELET, True),
+        ("system:node:b", "selfnodeclient", NODE, KUBELET, False),
+        ("token", "status", NODE, KUBELET, False),
+        ("token", "nodeclient", ("ada", "system:nodes"), KUBELET, False),
+        ("token", "nodeclient", ("system:node:a", "system:masters"), KUBELET, False),
+        ("token", "nodeclient", NODE, CLIENT, False),
+    ],
+)
+def test_a_kubelets_request_is_approved_if_its_sender_has_the_permission(
+    sender: str, permission: str, subject: tuple[str, str], signer: str, approved: bool
+) -> None:
+    w = World(certificate_signing.CONTROLLER, settings=authority())
+    w.allowed.add((sender, permission))
+    put(w, asked(*subject), signer, username=sender)
+    w.settle()
+    status = w.of(SIGNING_REQUESTS)[0].get("status", {})
+    assert [each["reason"] for each in status.get("conditions", ())] == ["AutoApproved"] * approved
+    assert ("certificate" in status) == approved

@@ -14,6 +14,7 @@ from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
@@ -59,18 +60,7 @@ class Rejected(Exception):
 
 def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
     """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
-    try:
-        request = load_single_request(base64.b64decode(spec["request"]))
-        subject, names, public_key = _subject(request), _alternative_names(request), request.public_key()
-        if not request.is_signature_valid:
-            raise Rejected("unable to verify certificate request signature")
-    except _UNREADABLE as error:
-        raise Rejected(f"unable to parse certificate request: {error}") from None
-    usages = spec["usages"]
-    if spec["signerName"] == CLIENT:
-        _validate_client(subject, usages)
-    else:
-        _validate_kubelet(subject, names, usages, serving=spec["signerName"] == KUBELET_SERVING)
+    (subject, names, public_key), usages = _validated(spec), spec["usages"]
     authority = x509.load_pem_x509_certificate(authority_pem.encode())
     key = load_pem_private_key(key_pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -95,6 +85,26 @@ def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> byte
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=len(subject) == 0)
     return builder.sign(key, hashes.SHA256()).public_bytes(PEM)
+
+
+def common_name(spec: Object) -> str:
+    """The user for whom a request asks. Raises Rejected if its signer would not sign it."""
+    return "".join(_values(_validated(spec)[0], NameOID.COMMON_NAME))
+
+
+def _validated(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], CertificatePublicKeyTypes]:
+    try:
+        request = load_single_request(base64.b64decode(spec["request"]))
+        subject, names, public_key = _subject(request), _alternative_names(request), request.public_key()
+        if not request.is_signature_valid:
+            raise Rejected("unable to verify certificate request signature")
+    except _UNREADABLE as error:
+        raise Rejected(f"unable to parse certificate request: {error}") from None
+    if spec["signerName"] == CLIENT:
+        _validate_client(subject, spec["usages"])
+    else:
+        _validate_kubelet(subject, names, spec["usages"], serving=spec["signerName"] == KUBELET_SERVING)
+    return subject, names, public_key
 
 
 def _subject(request: x509.CertificateSigningRequest) -> x509.Name:
