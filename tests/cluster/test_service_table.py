@@ -169,6 +169,28 @@ def test_packets_go_where_the_elements_say(in_node: Callable[..., Any]) -> None:
     assert "table ip knarr" not in listed.stdout
 
 
+@pytest.mark.parametrize(("who", "url"), [(NODE, f"http://{SERVICE}/"), (OUTSIDE, f"http://{NODE_ADDRESS}:30080/")])
+def test_a_client_with_affinity_moves_only_if_its_own_endpoint_goes(
+    in_node: Callable[..., Any], who: str, url: str
+) -> None:
+    table: ServiceTable = in_node(lambda: ServiceTable(Nft(), "10.244.0.0/16"))
+    numbering: Numbering = {}
+
+    def reached(*indexes: int) -> set[str]:
+        in_node(table.apply, elements_of(service(affinity_seconds=600), backends(*indexes), numbering))
+        return several(who, url, 12)
+
+    wait_for_servers()
+    try:
+        assert reached(0) == reached(0, 1) == {PODS[0]}
+        assert reached(1) == {PODS[1]}, "it has taken the number of the first"
+        assert reached(0, 1) == {PODS[1]}, "the client does not return to an endpoint that came back"
+        numbering.clear()
+        assert reached(0, 1) == {PODS[1]}, "the endpoints have swapped their numbers"
+    finally:
+        in_node(table.remove)
+
+
 NAME = """
 import socket, sys
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as server:

@@ -296,7 +296,7 @@ class Agent:
 
         client = HttpClient(load_kubeconfig(config.proxy_kubeconfig))
         self._clients.append(client)
-        network = Networking(config, client, self.recorder, lambda: self._cidrs, self.workers)
+        network = Networking(config, client, self.recorder, lambda: self._cidrs, self.workers, lambda: self.node.node)
         self._shared.secure_pod = network.secure_pod
         return network
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from knarr.client.protocol import Client
 from knarr.network.node import LocalPod, NetworkConfig, NetworkError, NodeNetwork
@@ -24,6 +25,7 @@ class Networking:
         recorder: NodeRecorder,
         pod_cidrs: Callable[[], Sequence[str]],
         workers: Mapping[str, PodWorker],
+        own_node: Callable[[], Mapping[str, Any]],
     ) -> None:
         self._recorder, self._workers = recorder, workers
         settings = NetworkConfig(
@@ -39,7 +41,9 @@ class Networking:
             dns_address=config.dns_address,
             api_address=config.api_address,
         )
-        self._network = NodeNetwork(settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods)
+        self._network = NodeNetwork(
+            settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods, own_node=own_node
+        )
 
     def _pods(self) -> list[LocalPod]:
         return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]

@@ -28,6 +28,7 @@ class Service(NamedTuple):
     cluster_ip: Annotated[str | None, "spec.clusterIP"]
     families: Annotated[list[str] | None, "spec.ipFamilies"]
     not_ready_too: Annotated[bool | None, "spec.publishNotReadyAddresses"]
+    distribution: Annotated[str | None, "spec.trafficDistribution"]
 
     @property
     def headless(self) -> bool:

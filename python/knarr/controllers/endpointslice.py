@@ -43,6 +43,7 @@ MANAGER: Final = "endpointslice-controller.k8s.io"
 _SERVICE: Final = "kubernetes.io/service-name"
 _MANAGED: Final = "endpointslice.kubernetes.io/managed-by"
 _HEADLESS: Final = "service.kubernetes.io/headless"
+_DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _MAX: Final = 100
 _GATHERED_FROM: Final = 1000  # nodes
 _NODES_PER_SECOND: Final = 3000  # per Service: with 30,000 nodes, it is written every 10 s
@@ -143,7 +144,17 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
             endpoint["zone"] = node.zone
     if named(pod, service):
         endpoint["hostname"] = named(pod, service)
+    if hints := _hints(service, endpoint):
+        endpoint["hints"] = hints
     return endpoint
+
+
+def _hints(service: Service, endpoint: Object) -> Object:
+    """Whom a ready endpoint should serve under the Service's trafficDistribution."""
+    if service.distribution not in _DISTRIBUTIONS or not endpoint["conditions"]["ready"]:
+        return {}
+    node = endpoint.get("nodeName") if service.distribution == "PreferSameNode" else None
+    return {field: [{"name": name}] for field, name in (("forZones", endpoint.get("zone")), ("forNodes", node)) if name}
 
 
 def _settle(

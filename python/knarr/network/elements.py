@@ -11,6 +11,9 @@ map `services`. The chain `of_N` writes a random number below N into the packet'
 Adding or removing an endpoint changes one element, and one more because N changes. Each endpoint keeps its number as
 long as it exists. When one is removed, the last one takes its number.
 
+Session affinity must outlast such a move. There the drawn number leads through the map `ids` to an id that depends only
+on the endpoint, `endpoints` has the ids, and the map `affinity` remembers each client's.
+
 Chains are created on demand: one for each N in use, and one for each (N, seconds) of Services with session affinity.
 The map `guarded` sends new connections to a load balancer's address through a chain that drops those from outside the
 Service's loadBalancerSourceRanges.
@@ -27,6 +30,7 @@ from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from ipaddress import IPv4Network, collapse_addresses, ip_network
 from typing import NamedTuple, Protocol
+from zlib import crc32
 
 from knarr.network.services import Backends, Endpoint, Key, Service, ServicePort, usable
 
@@ -35,10 +39,14 @@ from knarr.network.services import Backends, Endpoint, Key, Service, ServicePort
 # external traffic to be masqueraded, and for traffic to this node's own endpoints only.
 NUMBER = "meta priority"
 FIRST, FIRST_EXTERNAL, FIRST_LOCAL = 0x6B0000, 0x6C0000, 0x6D0000
+FIRST_SPARE = 0x6E0000
+"""Numbers that are never drawn, for UDP endpoints that get no new flows. Being in the map keeps their existing ones."""
+FIRST_ID, IDS = 0x6B000000, 0x1000000
 ENDPOINTS_MAX = 0x1000
 MASQUERADE = 0x4000
 """The only bit of the packet mark that we use. Other programs leave it alone, because kube-proxy uses it too."""
 
+SERVICE, NODE_PORT = "ip daddr . meta l4proto . th dport", "meta l4proto . th dport"
 OUTSIDE = "ip saddr != @cluster fib saddr type != local"
 """Neither a pod of the cluster nor this node itself."""
 
@@ -103,13 +111,18 @@ class Choice:
         draw = f"{NUMBER} set {number}"
         if not self.affinity:
             return [*masquerade, draw, f"goto {pick}"]
-        client = "ip saddr . ip daddr . meta l4proto . th dport"
+        client = f"ip saddr . {SERVICE}"
         # Each connection restarts the timeout, so a client that keeps coming keeps its endpoint.
         remember = f"update @affinity {{ {client} timeout {self.affinity}s : {NUMBER} }}"
+        recall = f"{NUMBER} set {client} map @affinity"
+        ids = f"{NODE_PORT} . {NUMBER} map @node_ids" if self.node_port else f"{SERVICE} . {NUMBER} map @ids"
         return [
             *masquerade,
-            f"{NUMBER} set {client} map @affinity {remember} jump {pick}",
+            f"{recall} {remember} jump {pick}",
+            # The jump has returned, so the endpoint is gone. An update would not replace the value.
+            f"{recall} delete @affinity {{ {client} : {NUMBER} }}",
             draw,
+            f"{NUMBER} set {ids}",
             remember,
             f"goto {pick}",
         ]
@@ -144,11 +157,11 @@ def element_count(service: Service, backends: Backends) -> int:
     return (len(service.ports) + backends.size()) * max(addresses, 1)
 
 
-def elements_of(service: Service, backends: Backends, numbering: Numbering) -> Elements:
+def elements_of(service: Service, backends: Backends, numbering: Numbering, zone: str = "") -> Elements:
     """The elements of one Service in the maps of the IPv4 table.
 
     numbering: by port, the endpoints in the order of their numbers. The caller keeps it between calls, and it is
-    changed in place.
+    changed in place. zone: that of this node.
     """
     made = Elements()
     if service.headless or service.external_name or not service.proxied:
@@ -157,19 +170,20 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering) -> E
     outside = [each for each in service.external_addresses if ":" not in each]
     for port in service.ports:
         candidates = backends.endpoints(port, 4)
-        internal = numbered(numbering, f"{port_key(port)} internal", usable(candidates, service.internal_local))
-        external = numbered(numbering, f"{port_key(port)} external", usable(candidates, local=False))
+        internal = numbered(numbering, f"{port_key(port)} internal", usable(candidates, service.internal_local, zone))
+        external = numbered(numbering, f"{port_key(port)} external", usable(candidates, False, zone))
         here = None
         if service.external_local:
             here = numbered(numbering, f"{port_key(port)} here", usable(candidates, local=True))
         elif service.balanced:
             # Pods on this node see the client's address; without one, the packets go to other nodes.
             here = numbered(numbering, f"{port_key(port)} here", usable(candidates, local=True)) or None
+        serving = [(each.address, number) for each, number in candidates if port.protocol == "udp" and each.serving]
         for address in cluster:
             # without endpoints, the filter chain refuses packets to the Service's address
-            add(made, "services", f"{address} . {port.protocol} . {port.port}", Draw(service, internal))
+            add(made, "services", f"{address} . {port.protocol} . {port.port}", Draw(service, internal, serving))
         # Addresses that may be this node's own: only the Service's ports are taken there.
-        reached = Draw(service, external, here, FIRST if service.external_local else FIRST_EXTERNAL)
+        reached = Draw(service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL)
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
             if not add(made, "services", key, reached):
                 made.add("refused", key)
@@ -179,7 +193,7 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering) -> E
             key = f"{port.protocol} . {port.node_port}"
             if not add(made, "node_ports", key, reached):
                 made.add("refused_node_ports", key)
-        for address, _ in {*internal, *external}:
+        for address, _ in {*internal, *external, *(here or ())}:
             made.add("hairpin", f"{address} . {address}")
     for address in cluster:
         made.add("addresses", address)
@@ -187,10 +201,12 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering) -> E
 
 
 class Draw(NamedTuple):
-    """The endpoints for packets to a Service. here: those for external clients, if they differ."""
+    """The endpoints for packets to a Service. serving: those whose flows go on. here: those for external clients,
+    if they differ."""
 
     service: Service
     chosen: Endpoints
+    serving: Endpoints
     here: Endpoints | None = None
     first: int = FIRST
 
@@ -204,11 +220,29 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
     chain = Choice(len(draw.chosen), draw.first, node_port, draw.service.affinity_seconds, here)
     made.chains |= {chain, replace(chain, here=None)} | ({chain.local} if here else set())
     made.add(name, key, f"goto {chain.name}")
-    targets = "node_endpoints" if node_port else "endpoints"
+    targets, ids = ("node_endpoints", "node_ids") if node_port else ("endpoints", "ids")
     for first, chosen in ((draw.first, draw.chosen), (FIRST_LOCAL, draw.here or [])):
-        for number, (target, target_port) in enumerate(chosen):
-            made.add(targets, f"{key} . {first + number:#x}", f"{target} . {target_port}")
+        stable = ids_of(chosen, first) if draw.service.affinity_seconds else {}
+        for number, endpoint in enumerate(chosen, first):
+            if stable:
+                made.add(ids, f"{key} . {number:#x}", f"{stable[endpoint]:#x}")
+            made.add(targets, f"{key} . {stable.get(endpoint, number):#x}", "{} . {}".format(*endpoint))
+    spare = sorted(set(draw.serving).difference(draw.chosen))[:ENDPOINTS_MAX]
+    for number, endpoint in enumerate(spare, FIRST_SPARE):
+        made.add(targets, f"{key} . {number:#x}", "{} . {}".format(*endpoint))
     return True
+
+
+def ids_of(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
+    """A distinct id for each endpoint, which stays when others come and go. An endpoint has another one among those for
+    external clients, so that these cannot keep an endpoint that the traffic policy now forbids."""
+    owners: dict[int, tuple[str, int]] = {}
+    for endpoint in sorted(endpoints):
+        offset = crc32("{}:{}".format(*endpoint).encode()) % IDS
+        while offset in owners:
+            offset = (offset + 1) % IDS
+        owners[offset] = endpoint
+    return {endpoint: FIRST_ID + IDS * (first == FIRST_LOCAL) + offset for offset, endpoint in owners.items()}
 
 
 def port_key(port: ServicePort) -> str:

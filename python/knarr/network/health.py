@@ -1,6 +1,7 @@
-"""Tells external load balancers whether this node has ready endpoints of a Service (its `healthCheckNodePort`).
+"""Tells external load balancers whether to use this node: for any Service (port 10256), and for one that needs ready
+endpoints here (its `healthCheckNodePort`).
 
-Source: kube-proxy 1.34, `pkg/proxy/healthcheck/service_health.go`.
+Source: kube-proxy 1.34, `pkg/proxy/healthcheck/{proxy,service}_health.go`.
 """
 
 from __future__ import annotations
@@ -8,14 +9,28 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Any
 
 from knarr.network.services import Backends, Key, Service
 
 log = logging.getLogger("knarr.network")
 
+PROXY_PORT = 10256
 REQUEST_SECONDS_MAX = 10.0
+UPDATE_SECONDS_MAX = 60.0
+"""The proxy is unhealthy once an update of the kernel's table has been failing for this long."""
+DELETION_TAINT = "ToBeDeletedByClusterAutoscaler"
+
+
+def is_eligible(node: Mapping[str, Any]) -> bool:
+    """Whether the Node should get new connections: it is not about to be deleted."""
+    taints = node.get("spec", {}).get("taints") or ()
+    return not node.get("metadata", {}).get("deletionTimestamp") and all(t.get("key") != DELETION_TAINT for t in taints)
 
 
 def local_endpoints(services: Iterable[Service], backends: Mapping[Key, Backends]) -> dict[int, tuple[Key, int]]:
@@ -31,11 +46,16 @@ def local_endpoints(services: Iterable[Service], backends: Mapping[Key, Backends
 
 @dataclass(slots=True)
 class HealthPorts:
-    """One HTTP server for each port. Closes them all on exit."""
+    """One HTTP server for each port. Closes them all on exit. proxy_port: 0 for none. clock: monotonic seconds."""
 
+    proxy_port: int = 0
+    clock: Callable[[], float] = time.monotonic
     counts: dict[int, tuple[Key, int]] = field(default_factory=dict)
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)
+    eligible: bool = True
+    updating_since: float | None = None
+    updated: str = ""
 
     async def __aenter__(self) -> HealthPorts:
         return self
@@ -44,49 +64,70 @@ class HealthPorts:
         for server in self.servers.values():
             server.close()
 
+    def begin_update(self, eligible: bool) -> None:
+        """The proxy begins to update the kernel's table. `apply` says that it has succeeded."""
+        self.eligible = eligible
+        if self.updating_since is None:
+            self.updating_since = self.clock()
+
     async def apply(self, counts: dict[int, tuple[Key, int]]) -> None:
-        """Answer on these ports and no others. A port that another program uses is tried again with the next call."""
-        self.counts = counts
-        for port in self.servers.keys() - counts.keys():
+        """Answer on these ports and the proxy's. A port that another program uses is tried again with the next call."""
+        self.counts, self.updating_since, self.updated = counts, None, _now()
+        ports = {*counts, self.proxy_port} - {0}
+        for port in self.servers.keys() - ports:
             self.servers.pop(port).close()
-        self.refused &= counts.keys()
-        for port in counts.keys() - self.servers.keys():
+        self.refused &= ports
+        for port in ports - self.servers.keys():
             try:
                 self.servers[port] = await asyncio.start_server(self._serve(port), port=port)
                 self.refused.discard(port)
             except OSError as error:
                 if port not in self.refused:
-                    log.error("health check port: %s", error, extra={"service": "/".join(counts[port][0])})
+                    log.error("could not open a health check port: port=%d error=%s", port, error)
                 self.refused.add(port)
 
     def _serve(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             try:
                 async with asyncio.timeout(REQUEST_SECONDS_MAX):
-                    await reader.readuntil(b"\r\n\r\n")
-                    writer.write(response(*self.counts[port]))
+                    _method, target, *_ = (await reader.readuntil(b"\r\n\r\n")).split(maxsplit=2)
+                    writer.write(self._response(port, target.partition(b"?")[0]))
                     await writer.drain()
-            except (OSError, TimeoutError, EOFError, asyncio.LimitOverrunError, KeyError):
+            except (OSError, TimeoutError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError):
                 pass  # the client left, sent no request, or the Service has just gone
             finally:
                 writer.close()
 
         return answer
 
+    def _response(self, port: int, path: bytes) -> bytes:
+        healthy = self.updating_since is None or self.clock() - self.updating_since < UPDATE_SECONDS_MAX
+        if port != self.proxy_port:
+            (namespace, name), endpoints = self.counts[port]
+            service = {"namespace": namespace, "name": name}
+            body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}
+            return _encode(_status(healthy and endpoints > 0), body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}")
+        body = {"lastUpdated": self.updated, "currentTime": _now(), "healthy": healthy}
+        if path == b"/healthz":
+            return _encode(_status(healthy and self.eligible), body | {"nodeEligible": self.eligible})
+        return _encode(_status(healthy), body) if path == b"/livez" else _encode(HTTPStatus.NOT_FOUND, {})
 
-def response(service: Key, endpoints: int) -> bytes:
-    """200 if there is an endpoint, otherwise 503."""
-    told = {
-        "service": {"namespace": service[0], "name": service[1]},
-        "localEndpoints": endpoints,
-        "serviceProxyHealthy": True,
-    }
-    body = json.dumps(told, indent=4).encode()
+
+def _now() -> str:
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _status(good: bool) -> HTTPStatus:
+    return HTTPStatus.OK if good else HTTPStatus.SERVICE_UNAVAILABLE
+
+
+def _encode(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
+    body = json.dumps(content, indent=4).encode()
     head = [
-        "HTTP/1.1 " + ("200 OK" if endpoints else "503 Service Unavailable"),
+        f"HTTP/1.1 {status.value} {status.phrase}",
         "Content-Type: application/json",
         "X-Content-Type-Options: nosniff",
-        f"X-Load-Balancing-Endpoint-Weight: {endpoints}",
+        *headers,
         f"Content-Length: {len(body)}",
         "Connection: close",
     ]

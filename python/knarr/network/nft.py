@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable
 from functools import cache, cached_property, partial
 
 from knarr.network import conntrack, netlink
-from knarr.network.elements import MASQUERADE, NUMBER, Chain, Difference, Elements, difference
+from knarr.network.elements import MASQUERADE, NODE_PORT, NUMBER, SERVICE, Chain, Difference, Elements, difference
 from knarr.network.nft_monitor import Monitor
 from knarr.network.policies import NAMED
 from knarr.network.routes import VXLAN_ID, VXLAN_PORT
@@ -273,8 +273,7 @@ def base(cluster_cidr: str) -> list[str]:
     `affinity` has a default timeout because nftables 1.0.2 ignores the one in a rule. A pod's packet that conntrack
     finds invalid is dropped: it would skip NAT, and its receiver would reset the connection.
     """
-    service = "ip daddr . meta l4proto . th dport"
-    node = "meta l4proto . th dport"
+    service, node = SERVICE, NODE_PORT
     target = "ip daddr . th dport"
     text = f"""
 table ip {TABLE}
@@ -284,6 +283,8 @@ table ip {TABLE} {{
     map endpoints {{ typeof {service} . {NUMBER} : {target}; }}
     map node_ports {{ typeof {node} : verdict; }}
     map node_endpoints {{ typeof {node} . {NUMBER} : {target}; }}
+    map ids {{ typeof {service} . {NUMBER} : {NUMBER}; }}
+    map node_ids {{ typeof {node} . {NUMBER} : {NUMBER}; }}
     map affinity {{
         typeof ip saddr . {service} : {NUMBER}
         size 65535

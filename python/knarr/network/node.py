@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from knarr.client import Client
 from knarr.kits.tasks import supervise
@@ -42,7 +43,8 @@ class NetworkConfig:
 
 
 class NodeNetwork:
-    """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox."""
+    """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox.
+    own_node: returns its Node object."""
 
     def __init__(
         self,
@@ -52,6 +54,7 @@ class NodeNetwork:
         record: Record,
         pod_cidrs: Callable[[], Sequence[str]],
         pods: Callable[[], Iterable[LocalPod]],
+        own_node: Callable[[], Mapping[str, Any]] = dict,
     ) -> None:
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
@@ -59,7 +62,9 @@ class NodeNetwork:
         self._local = LocalPods(pods, config.cni_dir)
         self._dns = dns.ClusterDns(config.cluster_domain, config.resolv_conf, address, tables) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
-        self._proxy = Proxy(client, record, node, services, self._dns, frozenset({address} if address else ()))
+        self._proxy = Proxy(
+            client, record, node, services, self._dns, frozenset({address} if address else ()), own_node
+        )
         self._routes = PodRoutes(client, record, node, config.cluster_cidr, config.pod_routing == "vxlan")
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 from knarr.client import Client, Resource
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.elements import Elements, Numbering, element_count, elements_of, merged, owners
-from knarr.network.health import HealthPorts, local_endpoints
+from knarr.network.health import PROXY_PORT, HealthPorts, is_eligible, local_endpoints
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Backends, Key, Service, Slice, service_of, slice_of
@@ -26,6 +27,7 @@ log = logging.getLogger("knarr.network")
 
 SERVICES = Resource("", "v1", "services", "Service")
 SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+ZONE_LABEL = "topology.kubernetes.io/zone"
 ELEMENTS_MAX = 1_000_000
 """Of one Service. Addresses, ports and endpoints multiply, so two small objects could use up every node's memory."""
 
@@ -57,6 +59,12 @@ class State:
     taken: dict[Key, list[str]] = field(default_factory=dict)
     problems: dict[Key, str] = field(default_factory=dict)
     whole: Elements = field(default_factory=Elements)
+    zone: str = ""
+
+    def set_zone(self, zone: str) -> None:
+        if zone != self.zone:
+            self.zone = zone
+            self.dirty |= self.services.keys()
 
     def put_service(self, item: dict[str, Any], warn: Warn) -> None:
         service = service_of(item, warn)
@@ -139,13 +147,14 @@ class State:
         if names:
             names.put(service, behind)
         if self.answered_here.isdisjoint(service.cluster_addresses):
-            self.elements[key] = elements_of(service, behind, self.numbering.setdefault(key, {}))
+            self.elements[key] = elements_of(service, behind, self.numbering.setdefault(key, {}), self.zone)
 
 
 class Proxy:
     """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once that has all Services.
 
     answered_here: Service addresses that this node serves itself (cluster DNS), which the table leaves out.
+    own_node: returns this node's Node object.
     """
 
     def __init__(
@@ -156,7 +165,9 @@ class Proxy:
         table: ServiceTable,
         names: Names | None = None,
         answered_here: frozenset[str] = frozenset(),
+        own_node: Callable[[], Mapping[str, Any]] = dict,
     ) -> None:
+        self._own_node = own_node
         self.table = table
         self.names = names
         self.state = state = State(node, answered_here)
@@ -178,7 +189,7 @@ class Proxy:
 
     async def run(self) -> None:
         """Watch the API until cancelled."""
-        async with asyncio.TaskGroup() as tasks, HealthPorts() as health:
+        async with asyncio.TaskGroup() as tasks, HealthPorts(PROXY_PORT) as health:
             for informer in self._informers:
                 tasks.create_task(informer.run())
             await self.services.informer.synced.wait()
@@ -187,6 +198,9 @@ class Proxy:
 
     async def step(self, health: HealthPorts) -> None:
         """Bring DNS and the kernel up to date. Raises NftError."""
+        node = self._own_node()
+        self.state.set_zone((node.get("metadata", {}).get("labels") or {}).get(ZONE_LABEL, ""))
+        health.begin_update(is_eligible(node))
         wanted = self.state.settle(self.names)
         self.synced.set()
         self.services.report_conflicts(dict(self.state.problems))

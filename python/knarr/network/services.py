@@ -60,7 +60,8 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One endpoint address of a Service. local: on this node."""
+    """One endpoint address of a Service. local: on this node. zones, for_this_node: whom its hints say it should
+    serve; empty and None without such hints."""
 
     address: str
     hostname: str = ""
@@ -68,6 +69,8 @@ class Endpoint:
     serving: bool = True
     terminating: bool = False
     local: bool = False
+    zones: tuple[str, ...] = ()
+    for_this_node: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +109,8 @@ class Backends:
             if not number:
                 continue
             for endpoint in each.endpoints:
-                found.setdefault((endpoint.address, number), endpoint)
+                if endpoint.local or (endpoint.address, number) not in found:
+                    found[endpoint.address, number] = endpoint
         return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
 
 
@@ -186,16 +190,18 @@ def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
     endpoints = []
     for each in item.get("endpoints") or []:
         conditions = each.get("conditions") or {}
-        ready = conditions.get("ready") is not False
-        serving = conditions.get("serving")
+        hints = each.get("hints") or {}
+        nodes = [hint.get("name") for hint in hints.get("forNodes") or ()]
         endpoints += [
             Endpoint(
                 address=address,
                 hostname=each.get("hostname") or "",
-                ready=ready,
-                serving=ready if serving is None else bool(serving),
+                ready=conditions.get("ready") is not False,
+                serving=conditions.get("serving") is not False,
                 terminating=bool(conditions.get("terminating")),
                 local=each.get("nodeName") == node,
+                zones=tuple(hint.get("name") for hint in hints.get("forZones") or ()),
+                for_this_node=node in nodes if nodes else None,
             )
             # the meaning of further addresses is undefined
             for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
@@ -203,12 +209,23 @@ def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
     return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints))
 
 
-def usable(candidates: list[tuple[Endpoint, int]], local: bool) -> list[tuple[Endpoint, int]]:
+def usable(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:
     """The endpoints that packets go to: the ready ones, or else those that are still serving while they terminate;
-    `local`: only those on this node.
+    `local`: only those on this node. Otherwise hints may narrow the choice. zone: that of this node.
 
-    Source: KEP-1669, KEP-1672.
+    Source: KEP-1669, KEP-1672, KEP-3015.
     """
     here = [each for each in candidates if each[0].local] if local else candidates
     ready = [each for each in here if each[0].ready]
-    return ready or [each for each in here if each[0].serving and each[0].terminating]
+    if not ready:
+        return [each for each in here if each[0].serving and each[0].terminating]
+    return ready if local else _hinted(ready, zone)
+
+
+def _hinted(ready: list[tuple[Endpoint, int]], zone: str) -> list[tuple[Endpoint, int]]:
+    """Those meant for this node, else for its zone, else all. A kind of hint counts only if every endpoint has one."""
+    for_node = [each for each in ready if each[0].for_this_node]
+    if for_node and all(endpoint.for_this_node is not None for endpoint, _ in ready):
+        return for_node
+    for_zone = [each for each in ready if zone in each[0].zones]
+    return for_zone if for_zone and all(endpoint.zones for endpoint, _ in ready) else ready

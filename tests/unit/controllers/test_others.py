@@ -498,3 +498,20 @@ def test_dependents_go_with_an_owner_that_was_deleted_just_before_its_kind(owner
     views.catalog.former["apps", "ReplicaSet"] = REPLICA_SETS, views.catalog.entries.pop(REPLICA_SETS)
     assert collected(views, "r") == writes
     assert collected(views, "p") == [], "the owner may be newer than the last view"
+
+
+def test_ready_endpoints_have_the_hints_of_the_traffic_distribution() -> None:
+    w = endpoints_world()
+    w.put(PODS, pod("a", "10.0.0.1"))
+    w.put(PODS, pod("b", "10.0.0.2", "False"))
+    zone, node = {"forZones": [{"name": "z"}]}, {"forNodes": [{"name": "n1"}]}
+    for distribution, hints in (
+        ("PreferClose", zone),
+        ("PreferSameNode", zone | node),
+        ("PreferSameZone", zone),
+        (None, None),
+    ):
+        w.put(SERVICES, service(trafficDistribution=distribution))
+        w.settle()
+        (made,) = w.of(ENDPOINT_SLICES)
+        assert {each["targetRef"]["name"]: each.get("hints") for each in made["endpoints"]} == {"a": hints, "b": None}

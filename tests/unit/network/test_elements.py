@@ -7,10 +7,24 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.elements import OUTSIDE, Choice, Elements, difference, elements_of, merged, numbered
+from knarr.network import conntrack
+from knarr.network.elements import (
+    FIRST,
+    FIRST_LOCAL,
+    OUTSIDE,
+    Choice,
+    Elements,
+    difference,
+    elements_of,
+    ids_of,
+    merged,
+    numbered,
+)
 from knarr.network.nft import base, commands_of
+from knarr.network.proxy import State
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice, service_of, slice_of, usable
 
 HTTP = ServicePort("http", "tcp", 80)
@@ -121,12 +135,67 @@ def test_headless_external_and_foreign_services_have_no_elements() -> None:
         check(elements_of(service(**changes), behind, {}))
 
 
-def test_affinity_remembers_the_draw() -> None:
-    made = elements_of(service(affinity_seconds=60), backends(Endpoint("10.244.0.2"), Endpoint("10.244.0.3")), {})
-    assert made.chains == {Choice(2, affinity=60)}
-    _masquerade, *rules = Choice(2, affinity=60).rules()
-    assert rules[0].endswith(f"map @affinity {rules[2]} jump pick") and rules[-1] == "goto pick"
-    assert rules[2].startswith("update @affinity") and "timeout 60s" in rules[2]
+def test_with_affinity_an_endpoint_keeps_its_id_when_its_number_changes() -> None:
+    numbering: dict[str, list[tuple[str, int]]] = {}
+    endpoints = [Endpoint(f"10.244.0.{n}") for n in (2, 3, 4)]
+    before, after = (
+        elements_of(service(affinity_seconds=60), backends(*behind), numbering) for behind in (endpoints, endpoints[1:])
+    )
+    assert after.chains == {Choice(2, affinity=60)}
+    assert after.maps["endpoints"].items() < before.maps["endpoints"].items()
+    drawn = [after.maps["ids"][f"10.96.0.5 . tcp . 80 . {number}"] for number in ("0x6b0000", "0x6b0001")]
+    reached = [after.maps["endpoints"][f"10.96.0.5 . tcp . 80 . {each}"] for each in drawn]
+    assert reached == ["10.244.0.4 . 8080", "10.244.0.3 . 8080"]
+
+
+def test_endpoints_with_the_same_checksum_get_different_ids(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.network.elements.crc32", lambda _: 0xFFFFFFFF)
+    endpoints = [("10.244.0.2", 80), ("10.244.0.2", 81)]
+    assert len({*ids_of(endpoints, FIRST).values(), *ids_of(endpoints, FIRST_LOCAL).values()}) == 4
+
+
+@pytest.mark.parametrize(
+    ("hints", "zone", "chosen"),
+    [
+        (("a", "b"), "a", [0]),
+        (("a", "b"), "c", [0, 1]),
+        (("a", "b"), "", [0, 1]),
+        (("a", ""), "a", [0, 1]),
+        (("a/there", "a/here"), "a", [1]),
+        (("a/there", "b/far"), "a", [0]),
+        (("a", "a/here"), "a", [0, 1]),
+    ],
+)
+def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str, chosen: list[int]) -> None:
+    def endpoint(number: int, hint: str) -> dict[str, Any]:
+        named = zip(("forZones", "forNodes"), hint.split("/"), strict=False)
+        return {"addresses": [f"10.0.0.{number}"], "hints": {field: [{"name": name}] for field, name in named if name}}
+
+    unready = {"addresses": ["10.0.0.9"], "conditions": {"ready": False}}
+    metadata = {"namespace": "d", "name": "web", "labels": {"kubernetes.io/service-name": "web"}}
+    item = {"metadata": metadata, "ports": [{"port": 80}]}
+    state = State("here")
+    state.put_service(item | {"spec": {"clusterIP": "10.96.0.5", "ports": item["ports"]}}, print)
+    state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints), unready]}, print)
+    state.settle(None)
+    state.set_zone(zone)
+    assert sorted(state.settle(None).maps["endpoints"].values()) == [f"10.0.0.{number} . 80" for number in chosen]
+
+
+@pytest.mark.parametrize("serving", [True, False])
+def test_a_udp_flow_stays_with_a_terminating_endpoint_as_long_as_that_serves(serving: bool) -> None:
+    ending = Endpoint("10.244.0.3", ready=False, serving=serving, terminating=True)
+    behind = Backends({"a": Slice("d", "a", "web", 4, (("", "udp", 53),), (Endpoint("10.244.0.2"), ending))})
+    made = elements_of(service(ports=(ServicePort("", "udp", 53),)), behind, {})
+    assert made.chains == {Choice(1)}, "new flows go to the ready one"
+    flow = conntrack.Flow(("10.96.0.5", 53), (ending.address, 53))
+    assert conntrack.stale(flow, conntrack.targets(made.maps)) != serving
+
+
+def test_of_two_slices_with_the_same_endpoint_the_one_for_this_node_counts() -> None:
+    here = Endpoint("10.244.0.2", local=True)
+    both = backends(Endpoint(here.address)).slices | {"b": backends(here).slices["a"]}
+    assert Backends(both).endpoints(HTTP, 4) == [(here, 8080)]
 
 
 def test_ready_endpoints_first_then_those_that_still_serve() -> None:
@@ -163,7 +232,7 @@ def test_objects_are_read_as_kubernetes_means_them() -> None:
             "ports": [{"name": "http", "port": 8080}],
             "endpoints": [
                 {"addresses": ["10.0.0.1"], "nodeName": "here"},
-                {"addresses": ["10.0.0.2"], "conditions": {"ready": False, "serving": True, "terminating": True}},
+                {"addresses": ["10.0.0.2"], "conditions": {"ready": False, "terminating": True}},
             ],
         },
         "here",

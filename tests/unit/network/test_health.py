@@ -7,15 +7,15 @@ import asyncio
 import json
 import socket
 
-from knarr.network.health import HealthPorts, local_endpoints
+from knarr.network.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
 from knarr.network.services import Backends, Endpoint, Service, Slice
 
 KEY = ("d", "web")
 
 
-async def ask(port: int) -> tuple[int, dict[str, str], dict[str, object]]:
+async def ask(port: int, path: str = "/healthz") -> tuple[int, dict[str, str], dict[str, object]]:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
+    writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
     writer.close()
     status, *lines = head.split("\r\n")
@@ -49,3 +49,25 @@ async def test_a_port_says_how_many_endpoints_are_here() -> None:
             assert not health.servers, "the port is in use"
         await health.apply({port: (KEY, 1)})
         assert (await ask(port))[0] == 200
+
+
+async def test_the_proxys_port_fails_when_updates_do_and_drains_a_node_that_will_be_deleted() -> None:
+    port, now = free_port(), 0.0
+
+    async def codes() -> list[int]:
+        return [(await ask(port, path))[0] for path in ("/healthz?verbose", "/livez", "/")]
+
+    async with HealthPorts(port, lambda: now) as health:
+        await health.apply({})
+        health.begin_update(is_eligible({}))
+        assert await codes() == [200, 200, 404]
+        now = UPDATE_SECONDS_MAX
+        health.begin_update(is_eligible({}))
+        assert await codes() == [503, 503, 404]
+        for node in (
+            {"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}},
+            {"spec": {"taints": [{"key": "ToBeDeletedByClusterAutoscaler"}]}},
+        ):
+            health.begin_update(is_eligible(node))
+            await health.apply({})
+            assert await codes() == [503, 200, 404]
