@@ -147,6 +147,7 @@ class Agent:
             ended_unseen=self._pleg.ended_unseen,
             look=self._pleg.look,
             hindrance=self._hindrance,
+            running_pods=lambda: [worker.pod for worker in self.workers.values() if worker.is_running()],
             volumes_dir=config.volumes_dir.resolve(),
             mounts=real,
         )

@@ -51,7 +51,9 @@ async def _run(
         where = (action.get("host") or ip, port, 3600.0, "kube-lifecycle/1.34")
         outcome = await http_get(action, *where)
         if PLAIN in outcome.text:
-            outcome = await http_get({**action, "scheme": "HTTP"}, *where)
+            # Credentials that were meant for TLS must not travel without it.
+            headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
+            outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)
         # An error response counts too: the hook was called.
         if not outcome.ok and not outcome.answered:
             raise HookError(outcome.text)

@@ -11,6 +11,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -21,18 +22,20 @@ RECURSIVE_MOUNTS = "knarr.dev/recursive-read-only"
 """An annotation of containers: the mount paths that are recursively read-only, in JSON."""
 APPARMOR_ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
+CPUS = Path("/sys/devices/system/cpu")
 UNCONFINED_TYPES = ("spc_t", "unconfined_t")
 
 
 @dataclass(frozen=True)
 class Support:
-    """What the node can enforce."""
+    """What the node can enforce. masked_paths: those that only some hosts have."""
 
     apparmor: bool = False
     host_selinux: bool = False
     runtime_selinux: bool = False
     recursive_readonly: bool = False
     strict_groups: bool = False
+    masked_paths: tuple[str, ...] = ()
 
 
 async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> Support:
@@ -54,7 +57,13 @@ def _host_support() -> Support:
     apparmor = False
     with suppress(FileNotFoundError):
         apparmor = APPARMOR_ENABLED.read_text().startswith("Y")
-    return Support(apparmor, SELINUX_ENFORCE.exists())
+    return Support(apparmor, SELINUX_ENFORCE.exists(), masked_paths=thermal_paths())
+
+
+@cache
+def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
+    """The counters of thermal throttling, which tell a container what others on the host do."""
+    return tuple(sorted(map(str, cpus.glob("cpu[0-9]*/thermal_throttle"))))
 
 
 def enforce(
@@ -77,7 +86,9 @@ def enforce(
             mounts[index] = replace(mounts[index], recursive_readonly=True)
             recursive.append(mount["mountPath"])
     annotations = {RECURSIVE_MOUNTS: json.dumps(recursive)} if recursive else {}
-    return replace(spec, mounts=tuple(mounts), annotations={**spec.annotations, **annotations})
+    masked = spec.security.masked_paths
+    security = replace(spec.security, masked_paths=(*masked, *support.masked_paths) if masked else ())
+    return replace(spec, mounts=tuple(mounts), security=security, annotations={**spec.annotations, **annotations})
 
 
 def _check_selinux(label: SELinuxLabel, support: Support) -> None:

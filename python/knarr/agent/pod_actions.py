@@ -106,7 +106,23 @@ class PodActions:
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         warn = partial(self._tell, "Warning")
-        return Context(self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn)
+        return Context(
+            self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn, self._shares_claim
+        )
+
+    def _shares_claim(self, claim: str) -> bool:
+        """Whether another running pod has this claim. One that is being deleted leaves the volume to its successor."""
+        return any(
+            (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
+            for pod in self._shared.running_pods()
+            if pod["metadata"]["namespace"] == self.pod["metadata"]["namespace"]
+            and pod["metadata"]["uid"] != self.uid
+            and not deleting(pod)
+            for volume in pod["spec"].get("volumes") or ()
+        )
+
+    def is_running(self) -> bool:
+        return not self._gone and any(c.state is ContainerState.RUNNING for c in self.containers.values())
 
     def _sources(self) -> Any:
         shared = self._shared
@@ -325,6 +341,7 @@ class PodActions:
         try:
             if shared.secure_pod is not None:
                 await shared.secure_pod(self.uid)
+            await self._stop_unknown(name)
             container = await self._starter.start(
                 self.pod,
                 spec,
@@ -359,6 +376,16 @@ class PodActions:
         if hook:
             self._latch.set()
             await self._post_start(spec, container, hook)
+
+    async def _stop_unknown(self, name: str) -> None:
+        """A container whose state the runtime has lost may still run, and must not do so twice. Raises StartFailed."""
+        for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
+            self._tell("Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name)
+            try:
+                await self._shared.runtime.stop_container(container.id, steps.grace_seconds(self.pod))
+            except RuntimeCallError as error:
+                raise StartFailed("KillContainerError", str(error)) from None
+            await self._look(container.id)
 
     async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
         """Check now, and again after each of these delays (in seconds) as long as the sandbox is reported ready."""

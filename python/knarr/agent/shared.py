@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -45,3 +45,5 @@ class Shared:
     clock: Callable[[], float] = time.time
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
+    running_pods: Callable[[], Iterable[Mapping[str, Any]]] = tuple
+    """The node's pods with a running container."""

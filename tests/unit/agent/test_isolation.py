@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.containers import ContainerStarter
 from knarr.agent.env import ConfigError
-from knarr.agent.isolation import RECURSIVE_MOUNTS, Support, enforce
+from knarr.agent.isolation import RECURSIVE_MOUNTS, Support, enforce, thermal_paths
 from knarr.agent.podspec import NodeFacts, container_spec
 from knarr.agent.runtime import ContainerSpec, Image, Mount, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.cri import container_config
@@ -87,3 +87,12 @@ async def test_a_name_conflict_removes_only_the_pods_own_container() -> None:
     starter = ContainerStarter(runtime, Mock(), Mock())
     assert await starter._create("s", ContainerSpec("c", 1, "i"), SandboxSpec("p", "n", "u", 0)) == "new"
     runtime.remove_container.assert_awaited_once_with("lost")
+
+
+@pytest.mark.parametrize("privileged", [False, True])
+def test_thermal_counters_are_masked_like_the_other_paths(tmp_path: Path, privileged: bool) -> None:
+    for name in ("cpu0/thermal_throttle", "cpu1", "cpufreq/thermal_throttle"):
+        (tmp_path / name).mkdir(parents=True)
+    made = request(Support(masked_paths=thermal_paths(tmp_path)), {"privileged": privileged})
+    thermal = [path for path in made.linux.security_context.masked_paths if "thermal" in path]
+    assert thermal == ([] if privileged else [str(tmp_path / "cpu0/thermal_throttle")])

@@ -5,10 +5,11 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from dataclasses import replace
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.runtime import ExecResult, RuntimeCallError
+from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
 from polling import until
 
 from tests.cluster.agent.node import TestNode
@@ -122,6 +123,30 @@ async def test_containers_get_the_group_of_their_persistent_volume(node, monkeyp
     node.run("p", {}, volumes=[claim], securityContext={"fsGroup": 7})
     await node.until_ready("p")
     assert created.await_args.args[1].security.supplemental_groups == (7, 1234)
+
+
+async def test_a_claim_is_in_use_while_another_pod_runs_with_it(node, monkeypatch) -> None:
+    monkeypatch.setattr("knarr.agent.pod_actions.volume_of", AsyncMock(return_value={"spec": {}}))
+    for name in ("database", "backup"):
+        node.run(name, {}, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": name}}])
+        await node.until_ready(name)
+    (backup,) = (worker._context() for worker in node.agent.workers.values() if worker.name == "default/backup")
+    assert (backup.is_in_use("database"), backup.is_in_use("backup")) == (True, False)
+    node.api.delete("pods", "database")
+    await node.until_gone("database")
+    assert not backup.is_in_use("database")
+
+
+async def test_a_container_in_an_unknown_state_is_stopped_before_the_next_one_starts(node) -> None:
+    node.run("p", {})
+    await node.until_ready("p")
+    (worker,), (container,) = node.agent.workers.values(), await node.agent.runtime.containers()
+    stops, created = SlowStops(node), spy(node, "create_container")
+    worker.saw_container(replace(container, state=ContainerState.UNKNOWN))
+    await until(lambda: stops.asked)
+    assert created.await_count == 0
+    stops.done.set()
+    await node.api.until(lambda: node.container("p")["restartCount"] == 1 and node.ready("p"))
 
 
 async def test_a_critical_pod_is_not_evicted(node) -> None:

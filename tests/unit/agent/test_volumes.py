@@ -481,3 +481,15 @@ def test_the_api_volumes_of_a_pod_have_a_common_limit(
     monkeypatch.setattr(Budget, "BYTES_MAX", 4 * Budget.BYTES_PER_FILE)
     _, errors = setup(context(tmp_path, SOURCES, *({"name": f"v{n}", **source} for n in range(5))))
     assert "v0" not in errors and "files from API objects are larger than" in errors["v4"]
+
+
+@pytest.mark.parametrize(("in_use", "mode"), [(False, 0o660), (True, 0o600)])
+def test_fs_group_is_not_applied_to_a_claim_that_another_pod_runs_with(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_use: bool, mode: int
+) -> None:
+    monkeypatch.setitem(VOLUMES, "c", {"local": {"path": str(tmp_path)}})
+    (tmp_path / "key").touch(0o600)
+    volume = {"name": "v", "persistentVolumeClaim": {"claimName": "c"}}
+    made = context(tmp_path, SOURCES, volume, securityContext={"fsGroup": os.getgid()})
+    assert setup(dataclasses.replace(made, is_in_use=lambda claim: in_use and claim == "c"))[1] == {}
+    assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == mode

@@ -65,7 +65,7 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 class Context:
     """The inputs of a volume. sources(): the current objects. volumes_dir: where this node keeps its own volumes.
     mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message): records an
-    Event."""
+    Event. is_in_use(claim): whether another pod runs with it."""
 
     pod: Mapping[str, Any]
     pod_dir: Path
@@ -76,6 +76,7 @@ class Context:
     mounts: bool = True
     files: bool = True
     warn: Callable[[str, str], None] = lambda _reason, _message: None
+    is_in_use: Callable[[str], bool] = lambda _claim: False
 
     @property
     def fs_group(self) -> int | None:

@@ -38,7 +38,7 @@ class Claim:
     def __init__(self, name: str, read_only: bool, context: Context) -> None:
         self._name, self._context = name, context
         self._volume: Mapping[str, Any] = {}
-        self._ready = False
+        self._ready = self._in_use = False
         self.path, self.read_only, self.managed = Path("/"), read_only, False
 
     async def fetch(self, budget: Budget) -> None:
@@ -47,6 +47,7 @@ class Claim:
             self._ready = not self._context.files  # a hollow pod reads no files
             if self._context.files and self._volume["spec"].keys() & {"hostPath", "local"}:
                 self._apply_mount_options()
+            self._in_use = self._context.is_in_use(self._name)
 
     def setup(self) -> None:
         if self._ready:
@@ -95,8 +96,8 @@ class Claim:
                 os.fsync(created)
         if not self.path.is_dir():
             raise VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{self.path}" does not exist')
-        if self.read_only:
-            return  # a reader must not change the files of the pod that writes them
+        if self.read_only or self._in_use:
+            return  # a reader or a second pod, such as a backup, must not change the files of a running database
         root = self.path.resolve()
         policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
         # A restart of the agent must not change the modes that a running database has chosen.
