@@ -242,10 +242,13 @@ class Gateway:
         audit_log: str | PathLike[str] | None = None,
         anonymous: Sequence[str] | None = None,
     ) -> Gateway: ...
-    def add_route(self, method: str, pattern: str, handler: Callable[[ColdRequest], tuple[Any, ...]]) -> None:
+    def add_route(
+        self, method: str, pattern: str, handler: Callable[[ColdRequest], tuple[Any, ...]], *, authorizes: bool = False
+    ) -> None:
         """Handle `method` at `pattern` (`/a/{name}/b`, with an optional `{rest...}` at the end) with `handler(request)
         -> (code, content_type, body[, headers])`, which runs on one of a few threads. If it raises an exception, that
-        is logged and the response is 500."""
+        is logged and the response is 500. body: bytes or a ResponseStream. authorizes: the handler checks permissions,
+        and users need none for the path."""
 
     def remove_route(self, method: str, pattern: str) -> None:
         """Remove the handler for `method` at `pattern`. Raises KeyError if there is none."""
@@ -375,6 +378,19 @@ class Snapshot:
         self, namespace: str, name: str
     ) -> tuple[str | None, str, list[tuple[str, list[str], dict[str, int]]]] | None:
         """The node or why there is none, and for each node the reasons and scores. None: nothing was decided."""
+
+@final
+class ResponseStream:
+    """The body of one response of a cold route. Any thread may write it, also after the handler has returned."""
+
+    def __new__(cls) -> ResponseStream: ...
+    def try_write(self, data: bytes) -> bool | None:
+        """Returns True, False if the stream is closed, or None if the client reads too slowly."""
+
+    def end(self) -> None: ...
+    @property
+    def closed(self) -> bool:
+        """Whether the response has ended, or its client has disconnected."""
 
 @final
 class NodeCall:

@@ -7,7 +7,8 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from knarr.kits.tasks import Backoff, TaskHealth, TaskSet, report_failure, report_healthy
+from knarr.kits.response_stream import pump
+from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
 from .access import Access, Asker
 from .config import AgentConfig
@@ -21,10 +22,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CERTIFICATE_CHECK_SECONDS = 10.0
-CLIENT_CHECK_SECONDS = 1.0
-"""How often a silent followed log looks whether its client is still there."""
-WRITE_RETRY_SECONDS = (0.001, 0.25)
-"""The first and the longest wait for a client that reads slowly."""
 
 
 class Bridge:
@@ -59,52 +56,14 @@ class Bridge:
             case Chunks(content_type, _):
                 call.begin(200, content_type)
                 try:
-                    await self._pump(call, answer)
+                    await pump(call, answer.chunks)
+                except OSError as error:
+                    log.info("a log ended early: error=%s", error)
                 finally:
                     call.end()
 
-    async def _pump(self, call: Any, answer: Chunks) -> None:
-        """Pieces to the client, at its pace; ends when it leaves."""
-        pieces = answer.chunks.__aiter__()
-        following: asyncio.Task[bytes] | None = None
-        try:
-            while True:
-                following = following or asyncio.ensure_future(_next(pieces))
-                done, _ = await asyncio.wait((following,), timeout=CLIENT_CHECK_SECONDS)
-                if call.closed:
-                    return
-                if not done:
-                    continue
-                piece = following.result()
-                following = None
-                if not piece:
-                    return
-                if not await _write(call, piece):
-                    return
-        except OSError as error:
-            log.info("a log ended early: error=%s", error)
-        finally:
-            if following is not None:
-                following.cancel()
-
     async def close(self) -> None:
         await self._tasks.close()
-
-
-async def _write(call: Any, piece: bytes) -> bool:
-    """Returns whether the client is still there. It waits without a thread, which a client could keep forever."""
-    backoff = Backoff(*WRITE_RETRY_SECONDS)
-    while (written := call.try_write(piece)) is None:  # noqa: ASYNC110 - the core has no event for this
-        await asyncio.sleep(backoff.next())
-    return bool(written)
-
-
-async def _next(pieces: Any) -> bytes:
-    """The next piece, b"" at the end."""
-    try:
-        return bytes(await pieces.__anext__())
-    except StopAsyncIteration:
-        return b""
 
 
 def written(path: Path) -> int:

@@ -6,10 +6,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use http::{HeaderName, HeaderValue};
 use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
+use crate::body::ReplyBody;
+use crate::reply::{JSON, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
+use crate::stream::StreamReader;
 
 /// A request in the form that a cold route receives.
 #[derive(Clone, Debug)]
@@ -27,23 +31,58 @@ pub struct ColdRequest {
 }
 
 /// The response of a cold route.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct ColdReply {
     pub code: u16,
     pub content_type: String,
-    pub body: Bytes,
+    pub body: ColdBody,
     pub headers: Vec<(String, String)>,
+}
+
+#[derive(Debug)]
+pub enum ColdBody {
+    Whole(Bytes),
+    /// Written after the handler has returned. It has no time limit and takes no seat, so the handler must limit streams.
+    Stream(StreamReader),
+}
+
+impl<T: Into<Bytes>> From<T> for ColdBody {
+    fn from(bytes: T) -> Self {
+        Self::Whole(bytes.into())
+    }
+}
+
+impl ColdReply {
+    /// Illegal headers are omitted.
+    pub(crate) fn into_reply(self) -> Reply {
+        let body = match self.body {
+            ColdBody::Whole(bytes) => ReplyBody::whole(vec![bytes]),
+            ColdBody::Stream(reader) => reader.into_body(),
+        };
+        let mut reply = reply(self.code, HeaderValue::from_str(&self.content_type).unwrap_or(JSON), body);
+        for (name, value) in &self.headers {
+            if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_str(value)) {
+                reply.headers_mut().append(name, value);
+            }
+        }
+        reply
+    }
 }
 
 /// The handler. An `Err` is a bug in the handler: it is logged, and affects only this request (500).
 pub trait ColdHandler: Send + Sync {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>>;
+
+    /// Whether the handler authorizes requests itself, because the permission depends on their query. Then every
+    /// authenticated user reaches it. This has no effect on the path of a resource.
+    fn authorizes(&self) -> bool {
+        false
+    }
 }
 
 /// Creates headers from names and values. Illegal headers are omitted.
 pub fn header_map(headers: &std::collections::BTreeMap<String, String>) -> http::HeaderMap {
-    let parsed =
-        headers.iter().map(|(name, value)| (http::HeaderName::try_from(name), http::HeaderValue::from_str(value)));
+    let parsed = headers.iter().map(|(name, value)| (HeaderName::try_from(name), HeaderValue::from_str(value)));
     parsed.filter_map(|(name, value)| Some((name.ok()?, value.ok()?))).collect()
 }
 
@@ -114,6 +153,11 @@ impl ColdRoutes {
             }
         }
         Err(other_method)
+    }
+
+    /// Whether the request goes to a handler that authorizes it.
+    pub fn authorizes(&self, method: &str, info: &RequestInfo<'_>) -> bool {
+        info.resource.is_none() && self.find(method, info).is_ok_and(|(handler, _)| handler.authorizes())
     }
 }
 

@@ -49,6 +49,7 @@ mod serve;
 mod shares;
 mod signing_requests;
 pub mod statics;
+pub mod stream;
 pub mod tls;
 mod unread;
 mod upgrade;

@@ -3,25 +3,23 @@
 //!
 //! ```text
 //!  request --TLS, client certificate or token--> NodeHandler::call
-//!     Whole: bytes      Stream: bytes as the handler writes them      Upgrade(URL): forwarded to a CRI streaming server
+//!     Response: whole, or as the handler writes it      Upgrade(URL): forwarded to a CRI streaming server
 //! ```
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::stream;
-use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
 use http::{Request, Uri};
-use http_body::Frame;
-use http_body_util::{BodyExt, Limited, StreamBody};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use knarr_base::{BoxFuture, User};
 use knarr_machinery::Status;
 use tokio::net::TcpStream;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use x509_parser::time::ASN1Time;
 
 use crate::body::{BodyError, ReplyBody};
@@ -29,7 +27,7 @@ use crate::cold::{ColdReply, ColdRequest};
 use crate::listen::{self, Peer, PeerCertificate};
 use crate::log;
 use crate::query::{self, Query};
-use crate::reply::{self, JSON, Reply, reply, text};
+use crate::reply::{self, Reply, reply, text};
 use crate::tls::ServerTls;
 use crate::upgrade::{self, splice};
 
@@ -38,8 +36,6 @@ const BODY_BYTES_MAX: usize = 1 << 20;
 /// The same for a request with a token, whose body is read before the token is checked.
 const UNCHECKED_BODY_BYTES_MAX: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of pieces that wait for the client before the writer blocks.
-const STREAM_PIECES: usize = 16;
 /// How long streams may continue when the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a CRI streaming server, which is on this machine.
@@ -52,51 +48,9 @@ pub trait NodeHandler: Send + Sync {
 
 /// A handler's answer.
 pub enum NodeReply {
-    Whole(ColdReply),
-    /// Sent while it is written; the response ends when the writer is dropped or closed.
-    Stream {
-        code: u16,
-        content_type: String,
-        body: StreamReader,
-    },
+    Response(ColdReply),
     /// The request is an upgrade (exec, attach, portforward): forward it to this CRI streaming URL.
     Upgrade(String),
-}
-
-/// The writing end of a streamed response.
-#[derive(Clone, Debug)]
-pub struct StreamWriter(mpsc::Sender<Bytes>);
-
-/// The reading end, for [`NodeReply::Stream`].
-#[derive(Debug)]
-pub struct StreamReader(mpsc::Receiver<Bytes>);
-
-/// Both ends of a stream.
-pub fn stream_pair() -> (StreamWriter, StreamReader) {
-    let (sender, receiver) = mpsc::channel(STREAM_PIECES);
-    (StreamWriter(sender), StreamReader(receiver))
-}
-
-impl StreamWriter {
-    /// Writes a piece, and blocks while the client reads slowly. False: the client is gone. Must not be called on a
-    /// runtime's thread.
-    pub fn write_blocking(&self, bytes: Bytes) -> bool {
-        self.0.blocking_send(bytes).is_ok()
-    }
-
-    /// Writes without blocking. None: the client reads too slowly, try again later; Some(false): it is gone.
-    pub fn try_write(&self, bytes: Bytes) -> Option<bool> {
-        match self.0.try_send(bytes) {
-            Ok(()) => Some(true),
-            Err(mpsc::error::TrySendError::Full(_)) => None,
-            Err(mpsc::error::TrySendError::Closed(_)) => Some(false),
-        }
-    }
-
-    /// Whether the client has gone.
-    pub fn is_closed(&self) -> bool {
-        self.0.is_closed()
-    }
 }
 
 /// A node's server.
@@ -157,28 +111,12 @@ impl NodeServer {
             body,
         };
         let response = self.handler.call(call).await;
-        if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Whole(whole) if whole.code >= 400)) {
+        if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Response(response) if response.code >= 400))
+        {
             peer.connection.authenticate(None);
         }
         match response {
-            Ok(NodeReply::Whole(answer)) => {
-                let content_type = HeaderValue::from_str(&answer.content_type).unwrap_or(JSON);
-                let mut reply = reply(answer.code, content_type, ReplyBody::whole(vec![answer.body]));
-                for (name, value) in &answer.headers {
-                    if let (Ok(name), Ok(value)) = (HeaderName::try_from(name.as_str()), HeaderValue::from_str(value)) {
-                        reply.headers_mut().append(name, value);
-                    }
-                }
-                reply
-            }
-            Ok(NodeReply::Stream { code, content_type, body }) => {
-                let content_type = HeaderValue::from_str(&content_type).unwrap_or(reply::TEXT);
-                let pieces = stream::unfold(body.0, async |mut pieces| {
-                    let bytes = pieces.recv().await?;
-                    Some((Ok::<_, BodyError>(Frame::data(bytes)), pieces))
-                });
-                reply(code, content_type, ReplyBody::Stream(Box::pin(StreamBody::new(pieces))))
-            }
+            Ok(NodeReply::Response(response)) => response.into_reply(),
             Ok(NodeReply::Upgrade(url)) => match client {
                 Some(client) => pass_to(&url, &parts, client).await.unwrap_or_else(|why| text(500, why)),
                 None => text(400, "Upgrade request required"),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// The parameters of the API server and the kubelet that are lists.
-const REPEATABLE: [&str; 5] = ["command", "dryRun", "exclude", "port", "ports"];
+const REPEATABLE: [&str; 6] = ["command", "dryRun", "exclude", "port", "ports", "where"];
 
 /// A request's parameters. If one that is not a list is repeated, only its first value is kept, as in Kubernetes. So no
 /// two stages can act on different values.

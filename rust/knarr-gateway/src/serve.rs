@@ -38,7 +38,7 @@ use crate::metrics::Labels;
 use crate::negotiate;
 use crate::offload;
 use crate::proxy;
-use crate::reply::{self, AUDIT_ID, JSON, Reply, reply};
+use crate::reply::{self, AUDIT_ID, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
 use crate::upgrade;
@@ -225,8 +225,10 @@ impl Gateway {
     /// Impersonation and authorization of a known user.
     fn permitted(&self, user: Arc<User>, parts: &Parts, info: &RequestInfo<'_>) -> Result<Arc<User>, Status> {
         let user = impersonate(user, &parts.headers, &self.authorizer)?;
-        self.authorize(&user, &info.attributes())?;
-        Ok(user)
+        match self.authorize(&user, &info.attributes()) {
+            Err(denied) if !self.cold.authorizes(parts.method.as_str(), info) => Err(denied),
+            _ => Ok(user),
+        }
     }
 
     /// A request from this process itself, made as `user`. It skips TLS, HTTP and authentication. `uri`: path and
@@ -544,18 +546,7 @@ impl Gateway {
             handler.call(request).await
         };
         match response {
-            Ok(answer) => {
-                let content_type = HeaderValue::from_str(&answer.content_type).unwrap_or(JSON);
-                let mut reply = reply(answer.code, content_type, ReplyBody::whole(vec![answer.body]));
-                for (name, value) in &answer.headers {
-                    if let (Ok(name), Ok(value)) =
-                        (http::HeaderName::try_from(name.as_str()), HeaderValue::from_str(value))
-                    {
-                        reply.headers_mut().append(name, value);
-                    }
-                }
-                reply
-            }
+            Ok(response) => response.into_reply(),
             Err(error) => {
                 log::line("error", "cold route failed", &[("path", &call.info.path), ("error", &error)]);
                 reply::status(&Status::internal("the handler of this path failed; check the server's log"))

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use hyper_util::rt::TokioIo;
 use knarr_base::BoxFuture;
-use knarr_gateway::cold::{ColdReply, ColdRequest};
+use knarr_gateway::cold::{ColdBody, ColdReply, ColdRequest};
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::listen;
-use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer, stream_pair};
+use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer};
+use knarr_gateway::stream::stream_pair;
 use knarr_stream::remotecommand::exit_status;
 use knarr_stream::spdy::{Event, Headers, Role, Session};
 use support::{Client, World, next_piece, text};
@@ -36,7 +37,7 @@ impl NodeHandler for Node {
             let whole = |code: u16, body: String| {
                 let reply =
                     ColdReply { code, content_type: "text/plain".to_owned(), body: body.into(), headers: Vec::new() };
-                Ok(NodeReply::Whole(reply))
+                Ok(NodeReply::Response(reply))
             };
             let query = |name: &str| request.query.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone());
             match request.path.split('/').nth(1).unwrap_or_default() {
@@ -52,7 +53,8 @@ impl NodeHandler for Node {
                             std::thread::sleep(std::time::Duration::from_millis(50));
                         }
                     });
-                    Ok(NodeReply::Stream { code: 200, content_type: "text/plain".to_owned(), body })
+                    let (content_type, body) = ("text/plain".to_owned(), ColdBody::Stream(body));
+                    Ok(NodeReply::Response(ColdReply { code: 200, content_type, body, headers: Vec::new() }))
                 }
                 "exec" if request.query.contains(&("command".to_owned(), "missing".to_owned())) => {
                     whole(500, "container not found (\"c\")".to_owned())

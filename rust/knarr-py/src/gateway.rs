@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-use bytes::Bytes;
 use knarr_authz::{Attributes, Decision, Target};
 use knarr_base::{BoxFuture, Term, User};
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
-use knarr_gateway::cold::{ColdHandler, ColdReply, ColdRequest};
+use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest};
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
 use knarr_gateway::proxy::Kubelets;
@@ -29,6 +28,7 @@ use pyo3::types::PyBytes;
 use tokio::sync::{oneshot, watch};
 
 use crate::machinery::PyMachinery;
+use crate::response_stream::ResponseStream;
 use crate::runtime::{runtime, start_thread};
 
 /// Maximum number of cold requests that wait for Python. Beyond it, they fail immediately instead of piling up.
@@ -201,9 +201,14 @@ impl Handlers {
 struct PyRoute {
     handler: Arc<Py<PyAny>>,
     handlers: Arc<Handlers>,
+    authorizes: bool,
 }
 
 impl ColdHandler for PyRoute {
+    fn authorizes(&self) -> bool {
+        self.authorizes
+    }
+
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
         let (answer, answered) = oneshot::channel();
         let sent = self.handlers.send(Job { handler: self.handler.clone(), request, answer });
@@ -218,12 +223,16 @@ fn run_job(py: Python<'_>, handler: &Py<PyAny>, request: ColdRequest) -> PyResul
     let answer = handler.bind(py).call1((PyColdRequest(request),))?;
     let code: u16 = answer.get_item(0)?.extract()?;
     let content_type: String = answer.get_item(1)?.extract()?;
-    let body: Vec<u8> = answer.get_item(2)?.extract()?;
+    let body = answer.get_item(2)?;
+    let body = match body.cast::<ResponseStream>() {
+        Ok(stream) => ColdBody::Stream(stream.get().take_reader()?),
+        Err(_) => body.extract::<Vec<u8>>()?.into(),
+    };
     let headers = match answer.len()? {
         0..=3 => Vec::new(),
         _ => answer.get_item(3)?.extract::<BTreeMap<String, String>>()?.into_iter().collect(),
     };
-    Ok(ColdReply { code, content_type, body: Bytes::from(body), headers })
+    Ok(ColdReply { code, content_type, body, headers })
 }
 
 /// An exception with its traceback, for the log.
@@ -320,9 +329,11 @@ impl Gateway {
 
     /// Handle `method` at `pattern` (`/a/{name}/b`, with an optional `{rest...}` at the end) with `handler(request) ->
     /// (code, content_type, body [, headers])`, which runs on one of a few threads. If it raises an exception, that is
-    /// logged and the response is 500.
-    fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>) {
-        let route = PyRoute { handler: Arc::new(handler), handlers: Arc::clone(&self.handlers) };
+    /// logged and the response is 500. body: bytes or a ResponseStream. authorizes: the handler checks permissions, and
+    /// users need none for the path.
+    #[pyo3(signature = (method, pattern, handler, *, authorizes=false))]
+    fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool) {
+        let route = PyRoute { handler: Arc::new(handler), handlers: Arc::clone(&self.handlers), authorizes };
         self.core.cold.add(method, pattern, Arc::new(route));
     }
 

@@ -20,6 +20,7 @@ mod pause;
 mod plan;
 mod pod;
 mod records;
+mod response_stream;
 mod runtime;
 mod schedule;
 mod scheduler;
@@ -50,6 +51,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     pause::register(m)?;
     pod::register(m)?;
     records::register(m)?;
+    response_stream::register(m)?;
     schedule::register(m)?;
     scheduler::register(m)?;
     snapshot::register(m)?;

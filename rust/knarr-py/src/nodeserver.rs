@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::BoxFuture;
-use knarr_gateway::cold::{ColdReply, ColdRequest};
+use knarr_gateway::cold::{ColdBody, ColdReply, ColdRequest};
 use knarr_gateway::listen;
-use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer as Core, StreamWriter, stream_pair};
+use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer as Core};
+use knarr_gateway::stream::{StreamWriter, stream_pair};
 use knarr_gateway::tls::ServerTls;
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
@@ -50,13 +51,14 @@ impl NodeCall {
     /// Send a complete response. Raises RuntimeError if the call was already answered.
     #[pyo3(signature = (code, content_type, body, headers=Vec::new()))]
     fn respond(&self, code: u16, content_type: String, body: Vec<u8>, headers: Vec<(String, String)>) -> PyResult<()> {
-        self.answer(NodeReply::Whole(ColdReply { code, content_type, body: body.into(), headers }))
+        self.answer(NodeReply::Response(ColdReply { code, content_type, body: body.into(), headers }))
     }
 
     /// Start a response in pieces, with `write` and then `end`.
     fn begin(&self, code: u16, content_type: String) -> PyResult<()> {
         let (writer, body) = stream_pair();
-        self.answer(NodeReply::Stream { code, content_type, body })?;
+        let body = ColdBody::Stream(body);
+        self.answer(NodeReply::Response(ColdReply { code, content_type, body, headers: Vec::new() }))?;
         *self.writer.lock() = Some(writer);
         Ok(())
     }

@@ -8,7 +8,6 @@ mod token_request;
 
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use knarr_base::BoxFuture;
 use knarr_machinery::{Cause, Status};
 use knarr_schema::FieldError;
@@ -104,7 +103,7 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>) -> ColdReply {
             (status.code, JSON, status.to_json())
         }
     };
-    ColdReply { code, content_type: content_type.to_owned(), body: Bytes::from(body), headers }
+    ColdReply { code, content_type: content_type.to_owned(), body: body.into(), headers }
 }
 
 impl Form {
