@@ -9,9 +9,11 @@ Source: Kubernetes, pkg/kubelet/cm/node_container_manager_linux.go.
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 from knarr.kits.quantity import amount, milli, whole
 
@@ -65,6 +67,14 @@ def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
         **dict.fromkeys(huge_page_resources(), "0"),  # none are offered to pods
         "pods": str(max_pods),
     }
+
+
+def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
+    """What must change in a Node's allocatable to match the extended resources that an administrator has put into its
+    capacity. None removes one."""
+    total, offered = status.get("capacity") or {}, status.get("allocatable") or {}
+    extended = (name for name in {*total, *offered} if "/" in name and "kubernetes.io/" not in name)
+    return {name: total.get(name) for name in extended if total.get(name) != offered.get(name)}
 
 
 def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:

@@ -24,7 +24,7 @@ from . import cni
 from .config import LEVEL, AgentConfig
 from .listening import ANNOTATION
 from .machine import Machine as Machine
-from .machine import allocatable, capacity, measure
+from .machine import allocatable, capacity, extended_changes, measure
 from .observed import timestamp
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .reporter import revision
@@ -239,7 +239,7 @@ class NodeStatus:
         described = known if info.name == "unknown" and known else node_info(info)
         status: dict[str, Any] = {
             "capacity": capacity(self.machine, config.max_pods),
-            "allocatable": dict(self.allocatable()),
+            "allocatable": {**self.allocatable(), **extended_changes(self.node.get("status") or {})},
             "addresses": [
                 {"type": "InternalIP", "address": config.node_ip},
                 {"type": "Hostname", "address": config.node_name},
@@ -406,7 +406,7 @@ class NodeStatus:
         from knarr.kits.quantity import quantity
 
         return all(
-            name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
+            value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
             for part, values in patch.items()
             for name, value in values.items()
         )

@@ -493,3 +493,9 @@ def test_fs_group_is_not_applied_to_a_claim_that_another_pod_runs_with(
     made = context(tmp_path, SOURCES, volume, securityContext={"fsGroup": os.getgid()})
     assert setup(dataclasses.replace(made, is_in_use=lambda claim: in_use and claim == "c"))[1] == {}
     assert stat.S_IMODE((tmp_path / "key").stat().st_mode) == mode
+
+
+def test_a_container_does_not_start_without_its_block_device(tmp_path: Path) -> None:
+    volumes, _ = setup(context(tmp_path, SOURCES))
+    with pytest.raises(ConfigError, match='volume "v" is in volumeDevices'):
+        volumes.container_mounts({"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]}, SOURCES)

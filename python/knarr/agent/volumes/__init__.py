@@ -136,6 +136,8 @@ class PodVolumes:
     ) -> tuple[Mount, ...]:
         """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
         Blocks. Raises ConfigError."""
+        if (devices := container.get("volumeDevices")) and self._context.files:
+            raise ConfigError(f'volume "{devices[0]["name"]}" is in volumeDevices, but block volumes are not supported')
         made = []
         for index, mount in enumerate(container.get("volumeMounts") or ()):
             if mount["name"] not in self._ready:
