@@ -1,120 +1,107 @@
-"""The result of a run as one HTML page, with plain SVG and without scripts, so that it works offline."""
+"""The result of a run, or two of them side by side, as one HTML page. It has no scripts, so it works offline."""
 
 from __future__ import annotations
 
-import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from html import escape
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from knarr.load.report import Result, level, milliseconds, name, remarks, seconds, used
+from knarr.load import report
+from knarr.load.plot import Series, plot
+from knarr.load.report import Result
 
-_WIDTH, _HEIGHT, _LEFT, _TOP, _BOTTOM = 960, 300, 60, 16, 30
-_COLOURS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000")
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #222 }
 table { border-collapse: collapse; margin: 1rem 0 }
 th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-bottom: 1px solid #ddd }
-svg { width: 100%; height: auto; font-size: 11px } .broken { color: #b00020; font-weight: bold }
-.key { display: inline-block; width: .8rem; height: .8rem; margin-right: .4rem }
+svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; font-weight: bold }
+.verdict { border-left: .5rem solid #007a4d; background: #e8f5ee; padding: .6rem 1rem; margin: 1rem 0 }
+.verdict.missed { border-color: #b00020; background: #fdecef } .verdict strong { font-size: 1.4rem }
+.verdict p { margin: .2rem 0 }
 """
 
 
-class Line(NamedTuple):
-    """points: (second, value)."""
-
-    name: str
-    points: list[tuple[float, float]]
-
-
 def page(result: Result) -> str:
-    title = escape(f"knarr load {result['scenario']}")
-    lines = "".join(f"<p>{escape(line)}</p>" for line in remarks(result))
-    calls = [(name(row), row["seconds"]) for row in result["calls"]]
-    processes = [(row["process"], row["seconds"]) for row in result["processes"]]
-    parts = [
-        f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}</title><style>{_STYLE}</style>',
-        f"<h1>{title}</h1><p>{escape(result['began'])}</p>{lines}",
-        _table("What", result["calls"], keys=True),
-        "<h2>Latency: 99th percentile of each second</h2>",
-        _plot(result, _lines(calls, 2), "ms", logarithmic=True),
-        "<h2>Begun in each second</h2>",
-        _plot(result, _lines(calls, 1), "", logarithmic=True),
+    calls = [("What", "Count", "Failed", "P50", "P99", "Limit", "Level"), *map(_call_row, result["calls"])]
+    steps = [
+        (str(number), step["step"], str(step["done"]), f"{step['at']:.1f} s", f"{step['seconds']:.1f} s")
+        for number, step in enumerate(sorted(result["steps"], key=lambda step: step["at"]), 1)
     ]
-    if processes:
-        rows = "".join(
-            f"<tr><td>{_key(at)}" + "<td>".join(map(escape, used(row))) for at, row in enumerate(result["processes"])
-        )
-        parts += [
-            f"<h2>Processes</h2><table><tr><th>Process<th>CPU<th>Cores<th>Most cores<th>Most memory{rows}</table>",
-            f"<h2>CPU of each process</h2>{_plot(result, _lines(processes, 1), 'cores')}",
-            f"<h2>Memory of each process</h2>{_plot(result, _lines(processes, 2), 'MiB')}",
-        ]
+    parts = [
+        _verdict(result),
+        *(f"<p>{escape(line)}</p>" for line in report.remarks(result)[1 + len(report.reasons(result)) :]),
+        _table(calls),
+        f"<h2>Steps</h2>{_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
+        "<h2>Latency: 99th percentile of each second</h2>",
+        plot(result, _call_series(result, 2, limits=True), "ms", logarithmic=True),
+        "<h2>Requests begun in each second</h2>",
+        plot(result, _call_series(result, 1), "", logarithmic=True),
+    ]
+    if result["processes"]:
+        head = ("Process", "CPU", "Cores", "Most cores", "Most memory")
+        parts += [f"<h2>Processes</h2>{_table([head, *map(report.used, result['processes'])])}", *_usage_plots(result)]
     if result["served"]:
-        parts += ["<h2>By the server's own metrics</h2>", _table("What", result["served"])]
-    return "".join(parts) + "</html>\n"
+        parts += ["<h2>By the server's own metrics</h2>", _table([calls[0], *map(_call_row, result["served"])])]
+    return _document(f"knarr load {result['scenario']}", parts)
 
 
-def _lines(rows: list[tuple[str, list[Any]]], column: int) -> list[Line]:
-    return [Line(name, [(at[0], at[column]) for at in points if at[column]]) for name, points in rows]
+def comparison_page(one: Result, other: Result) -> str:
+    parts = [_verdict(one, "A: "), _verdict(other, "B: "), *map(_table, report.comparison(one, other))]
+    for side, result in (("A: ", one), ("B: ", other)):
+        parts += [
+            f"<h2>{side}Latency: 99th percentile of each second</h2>",
+            plot(result, _call_series(result, 2, limits=True), "ms", logarithmic=True),
+            *_usage_plots(result, side),
+        ]
+    return _document("knarr load compare", parts)
 
 
-def _key(at: int) -> str:
-    return f'<span class="key" style="background:{_COLOURS[at % len(_COLOURS)]}"></span>'
+def _document(title: str, parts: Iterable[str]) -> str:
+    head = f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title><style>{_STYLE}</style>'
+    return f"{head}<h1>{escape(title)}</h1>{''.join(parts)}</html>\n"
 
 
-def _table(head: str, calls: list[dict[str, Any]], *, keys: bool = False) -> str:
-    rows = [f"<tr><th>{head}<th>Count<th>Failed<th>P50<th>P99<th>Limit<th>Level"]
-    for at, row in enumerate(calls):
-        judged = level(row)
-        shown = f'<span class="broken">{judged.lower()}</span>' if judged == "MISSED" else judged
-        rows.append(
-            f"<tr><td>{_key(at) if keys else ''}{escape(name(row))}<td>{row['count']}<td>{row.get('failed', '')}"
-            f"<td>{milliseconds(row['p50_ms'])}<td>{milliseconds(row['p99_ms'])}<td>{seconds(row['limit_ms'])}<td>{shown}"
-        )
-    return f"<table>{''.join(rows)}</table>"
+def _verdict(result: Result, side: str = "") -> str:
+    verdict = report.verdict(result)
+    lines = [*report.reasons(result), f"{report.subject(result)}, from {result['began']}"]
+    return (
+        f'<div class="verdict{"" if result["held"] else " missed"}">'
+        f"<strong>{side}{escape(verdict[0].upper() + verdict[1:])}</strong>"
+        f"{''.join(f'<p>{escape(line)}</p>' for line in lines)}</div>"
+    )
 
 
-def _plot(result: Result, lines: Sequence[Line], unit: str, *, logarithmic: bool = False) -> str:
-    """A plot over the run's seconds. Failures have no point. Steps are marked, faults in red."""
-    values = [value for line in lines for _, value in line.points] or [1.0]
-    last: float = max([result["seconds"], 1.0, *(at for line in lines for at, _ in line.points)])
-    if logarithmic:
-        low, high = math.floor(math.log10(min(values))), math.ceil(math.log10(max(values)))
-        marks = [10.0**power for power in range(low, max(high, low + 1) + 1)]
-    else:
-        step = 10.0 ** math.floor(math.log10(max(values)))
-        step = next(step * part for part in (0.2, 0.5, 1.0, 2.0) if max(values) <= step * part * 5)
-        marks = [round(step * number, 6) for number in range(6)]
+def _call_row(row: dict[str, Any]) -> tuple[str, ...]:
+    times = map(report.milliseconds, (row["p50_ms"], row["p99_ms"]))
+    counts = str(row["count"]), str(row.get("failed", ""))
+    return report.name(row), *counts, *times, report.seconds(row["limit_ms"]), report.level(row)
 
-    def x(at: float) -> float:
-        return round(_LEFT + at / last * (_WIDTH - _LEFT - 10), 1)
 
-    def y(value: float) -> float:
-        ends = [math.log10(each) if logarithmic else each for each in (marks[0], value, marks[-1])]
-        share = (ends[2] - ends[1]) / (ends[2] - ends[0])
-        return round(_TOP + share * (_HEIGHT - _TOP - _BOTTOM), 1)
+def _table(rows: Sequence[Sequence[str]]) -> str:
+    """The first row is the header."""
 
-    parts = []
-    for mark in marks:
-        parts.append(f'<path d="M{_LEFT} {y(mark)}H{_WIDTH - 10}" stroke="#ddd"/>')
-        parts.append(f'<text x="{_LEFT - 6}" y="{y(mark) + 4}" text-anchor="end">{mark:g} {unit}</text>')
-    for part in range(6):
-        at = last * part / 5
-        parts.append(f'<text x="{x(at)}" y="{_HEIGHT - 8}" text-anchor="middle">{at:.0f} s</text>')
-    moments = [(step["at"], step["step"], "#999") for step in result["steps"]]
-    for at, what, colour in [*moments, *((fault["at"], fault["fault"], "#b00020") for fault in result["faults"])]:
-        parts.append(
-            f'<path d="M{x(at)} {_TOP}V{_HEIGHT - _BOTTOM}" stroke="{colour}" stroke-dasharray="3">'
-            f"<title>{escape(what)}</title></path>"
-        )
-    for number, line in enumerate(lines):
-        colour = _COLOURS[number % len(_COLOURS)]
-        points = " ".join(f"{x(at)},{y(value)}" for at, value in line.points)
-        parts.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.5"/>')
-        for at, value in line.points:
-            parts.append(
-                f'<circle cx="{x(at)}" cy="{y(value)}" r="2" fill="{colour}">'
-                f"<title>{escape(line.name)}, second {at:g}: {value:g} {unit}</title></circle>"
-            )
-    return f'<svg viewBox="0 0 {_WIDTH} {_HEIGHT}" role="img">{"".join(parts)}</svg>'
+    def cell(text: str) -> str:
+        return '<td class="broken">missed' if text == "MISSED" else f"<td>{escape(text)}"
+
+    head = "".join(f"<th>{escape(text)}" for text in rows[0])
+    return f"<table><tr>{head}{''.join('<tr>' + ''.join(map(cell, row)) for row in rows[1:])}</table>"
+
+
+def _call_series(result: Result, column: int, *, limits: bool = False) -> list[Series]:
+    return [
+        Series(report.name(row), _points(row, column), row["limit_ms"] if limits else None) for row in result["calls"]
+    ]
+
+
+def _usage_plots(result: Result, side: str = "") -> list[str]:
+    return [
+        f"<h2>{side}{what} of each process</h2>"
+        + plot(result, [Series(row["process"], _points(row, column)) for row in result["processes"]], unit)
+        for what, column, unit in (("CPU", 1, "cores"), ("Memory", 2, "MiB"))
+        if result["processes"]
+    ]
+
+
+def _points(row: dict[str, Any], column: int) -> list[tuple[float, float]]:
+    """Failures have no point."""
+    return [(sample[0], sample[column]) for sample in row["seconds"] if sample[column] is not None]

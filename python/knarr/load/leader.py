@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from typing import Any, Final
 
@@ -40,14 +41,14 @@ async def find(client: HttpClient, word: str) -> Found:
     leading = next((each["address"] for each in several if each["leads"]), "")
     if word == LEADER:
         host, _, port = leading.rpartition(":")
-        pid = listener(host.strip("[]"), int(port)) if host and len(several) > 1 else None
-        pid = pid or listener(*address_of(client.connection.servers[0]))
+        place = (host.strip("[]"), int(port)) if host and len(several) > 1 else address_of(client.connection.servers[0])
+        pid = await asyncio.to_thread(listener, *place)
         role = role_of(pid) if pid else ""
         if pid is None or role not in KNOWN:
             what = f"process {pid} is not a cluster's server" if pid else "it is not on this machine"
             raise Refusal(f"the leader cannot be killed: {what}", "run this on the servers' machine, as their user")
         return Found(role, pid)
-    found = control_plane(await addresses(client))
+    found = await asyncio.to_thread(control_plane, await addresses(client))
     named = [each for each in found if each.role == word and each.role in KNOWN]
     if not named:
         roles = sorted({each.role for each in found if each.role in KNOWN})

@@ -43,14 +43,15 @@ class Starts:
             elif ready is not None:
                 self._add(began, now - ready)
 
-    def end(self) -> None:
-        """The run ends: pods that have waited too long count as failed."""
+    def end(self) -> int:
+        """The run ends: pods that have waited too long count as failed. Returns how many are still waiting."""
         self.look()
         late = time.monotonic() - _LATE - self._given
         waiting = [time.monotonic() - shown for _, owned, shown in self._track.waiting() if owned]
         for began in [*self._sent.values(), *waiting]:
             if began < late:
                 self._recorder.add(_START, began, FAILED)
+        return len(self._sent) + len(waiting)
 
     def _add(self, began: float, ready: float) -> None:
         self._recorder.add(_START, began, max(0.0, ready - began - self._given))

@@ -1,8 +1,8 @@
 """The control plane's processes on this machine, and their CPU time and memory.
 
 The process that listens at the server's address is one of them. The others are known by name, and are in the same
-network namespace. They also have the same parent (knarr's supervisor) or, for Kubernetes, the same working
-directory. Source: proc(5).
+network namespace. They also have a connection to that process, or the same knarr supervisor. Several clusters may run
+on one machine, so a process that cannot be attributed is left alone. Source: proc(5).
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import os
 import socket
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -25,6 +26,10 @@ _KNARR: Final = ("server", "controllers", "agent")
 KNOWN: Final = (*_KNARR, *_KUBERNETES)
 _LISTENS: Final = "0A"
 _MIB: Final = 1 << 20
+_SAMPLE_SECONDS_MIN: Final = 0.2  # the kernel counts CPU time in ticks, so a shorter sample is mostly noise
+_CONNECT_SECONDS: Final = 2.0
+
+Endpoint = tuple[IPv4Address | IPv6Address, int]
 
 
 class Found(NamedTuple):
@@ -34,9 +39,22 @@ class Found(NamedTuple):
     pid: int
 
 
+class _Socket(NamedTuple):
+    """A row of /proc/PID/net/tcp. link: what a file descriptor for it links to."""
+
+    local: Endpoint
+    remote: Endpoint
+    listens: bool
+    link: str
+
+
+def _command_line(pid: int) -> list[str]:
+    return [os.fsdecode(each) for each in (_PROC / str(pid) / "cmdline").read_bytes().split(b"\0")[:-1]]
+
+
 def role_of(pid: int) -> str:
     """The role of a control plane process, else "". Raises OSError."""
-    words = [os.fsdecode(each) for each in (_PROC / str(pid) / "cmdline").read_bytes().split(b"\0")[:-1]]
+    words = _command_line(pid)
     if not words:
         return ""
     if Path(words[0]).name in _KUBERNETES:
@@ -59,39 +77,71 @@ def _numbers() -> Iterator[int]:
     return (int(each.name) for each in _PROC.glob("[0-9]*"))
 
 
-def _listening(table: Path, address: str, port: int) -> set[str]:
-    """The inodes of the sockets that listen there, including those at the unspecified address."""
-    found = set()
-    for line in table.read_text().splitlines()[1:]:
-        fields = line.split()
-        host, _, number = fields[1].partition(":")
-        if fields[3] != _LISTENS or int(number, 16) != port:
-            continue
-        words = [bytes.fromhex(host[at : at + 8])[::-1] for at in range(0, len(host), 8)]
-        own = IPv4Address(words[0]) if len(words) == 1 else IPv6Address(b"".join(words))
-        if own.is_unspecified or own == ip_address(address):
-            found.add(fields[9])
-    return found
+def _endpoint(text: str) -> Endpoint:
+    host, _, port = text.partition(":")
+    packed = b"".join(bytes.fromhex(host[at : at + 8])[::-1] for at in range(0, len(host), 8))
+    address = ip_address(packed)
+    return getattr(address, "ipv4_mapped", None) or address, int(port, 16)
+
+
+def _sockets(pid: int, port: int | None = None) -> list[_Socket]:
+    """The TCP sockets of a process's network namespace. port: only those with this local port. Raises OSError."""
+    tables = (table for name in ("tcp", "tcp6") if (table := _PROC / str(pid) / "net" / name).exists())
+    rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
+    return [
+        _Socket(_endpoint(row[1]), _endpoint(row[2]), row[3] == _LISTENS, f"socket:[{row[9]}]")
+        for row in rows
+        if port is None or row[1].endswith(f":{port:04X}")
+    ]
+
+
+def _open_files(pid: int) -> set[str]:
+    """What its descriptors link to; empty if it has ended, or is somebody else's."""
+    links = set()
+    with suppress(OSError):
+        for descriptor in (_PROC / str(pid) / "fd").iterdir():
+            with suppress(OSError):
+                links.add(os.readlink(descriptor))
+    return links
+
+
+def _namespaces() -> dict[str, list[int]]:
+    """The processes that we may inspect, by network namespace."""
+    members: dict[str, list[int]] = {}
+    for pid in _numbers():
+        with suppress(OSError):
+            members.setdefault(_link(pid, "ns/net"), []).append(pid)
+    return members
+
+
+def _reached_namespace(address: str, port: int) -> list[int]:
+    """The processes of the network namespace in which our connections to an address arrive. The same address may exist
+    in several of them, and on another machine, so this looks for the far end of a real connection."""
+    namespaces = _namespaces()
+    if ip_address(address).is_loopback or ip_address(address).is_unspecified:
+        return namespaces[_link(os.getpid(), "ns/net")]
+    with suppress(OSError), socket.create_connection((address, port), _CONNECT_SECONDS) as probe:
+        host, own_port = probe.getsockname()[:2]
+        ends = (ip_address(address), port), (ip_address(host), own_port)
+        for members in namespaces.values():
+            with suppress(OSError):
+                if any((each.local, each.remote) == ends for each in _sockets(members[0], port)):
+                    return members
+    return []
 
 
 def listener(address: str, port: int) -> int | None:
-    """The pid of the process that listens at an address of this machine or of one of its network namespaces; None if
-    there is none that we may inspect."""
-    inodes: dict[str, set[str]] = {}  # one for each network namespace
-    for pid in _numbers():
-        folder = _PROC / str(pid)
+    """The pid of the process that accepts our connections to an address; None if it is not on this machine, or we may
+    not inspect it."""
+    members = _reached_namespace(address, port)
+    for member in members:
         try:
-            space = os.readlink(folder / "ns" / "net")
-            if space not in inodes:
-                tables = (folder / "net" / name for name in ("tcp", "tcp6"))
-                inodes[space] = set().union(*(_listening(table, address, port) for table in tables if table.exists()))
-            if not inodes[space]:
-                continue
-            wanted = {f"socket:[{inode}]" for inode in inodes[space]}
-            if any(os.readlink(each) in wanted for each in (folder / "fd").iterdir()):
-                return pid
-        except OSError:  # it ended, or is somebody else's
+            listening = [each for each in _sockets(member, port) if each.listens]
+        except OSError:  # it has ended
             continue
+        exact = {each.link for each in listening if each.local[0] == ip_address(address)}
+        links = exact or {each.link for each in listening if each.local[0].is_unspecified}
+        return next((pid for pid in members if links and links & _open_files(pid)), None)
     return None
 
 
@@ -103,28 +153,35 @@ def address_of(url: str) -> tuple[str, int]:
 
 
 def control_plane(addresses: Iterable[tuple[str, int]]) -> list[Found]:
-    """The processes that serve these addresses, and their siblings."""
+    """The processes that serve these addresses, and the other processes of their cluster."""
     found: dict[int, str] = {}
     for address, port in addresses:
         pid = listener(address, port)
         if pid is None or pid in found:
             continue
-        try:
+        with suppress(OSError):
             found[pid] = role_of(pid) or (_PROC / str(pid) / "comm").read_text().strip()
-            parent, space, folder = _parent(pid), _link(pid, "ns/net"), _link(pid, "cwd")
-        except OSError:
-            continue
-        known = found[pid] in KNOWN
-        for other in _numbers() if known else ():
-            try:
-                role = role_of(other)
-                near = _link(other, "cwd") == folder if role in _KUBERNETES else _parent(other) == parent
-                same = (role in _KNARR) == (found[pid] in _KNARR)
-                if role and near and same and _link(other, "ns/net") == space:
-                    found.setdefault(other, role)
-            except OSError:
-                continue
+            if found[pid] in KNOWN:
+                found |= _siblings(pid, _KNARR if found[pid] in _KNARR else _KUBERNETES)
     return sorted(Found(role, pid) for pid, role in found.items())
+
+
+def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
+    """The processes with these roles that belong to a server. Raises OSError."""
+    sockets, files = _sockets(server), _open_files(server)
+    ends = {(each.remote, each.local) for each in sockets if each.link in files}
+    peers = {each.link for each in sockets if (each.local, each.remote) in ends}
+    parent = _parent(server)
+    is_supervised = False
+    with suppress(OSError):
+        is_supervised = any(Path(word).name == "knarr" for word in _command_line(parent)[:3])
+    siblings = {}
+    for pid in _namespaces().get(_link(server, "ns/net"), ()):
+        with suppress(OSError):
+            role = role_of(pid)
+            if role in roles and ((is_supervised and _parent(pid) == parent) or peers & _open_files(pid)):
+                siblings[pid] = role
+    return siblings
 
 
 class Meter:
@@ -156,7 +213,9 @@ class Meter:
         size = round(memory / _MIB, 1)
         row["memory_mib"] = max(row["memory_mib"], size)
         if now > before:
+            row["metered_seconds"] = round(row.get("metered_seconds", 0.0) + now - before, 2)
             row["cpu_seconds"] = round(row["cpu_seconds"] + cpu - used, 2)
+        if now > before and (now - before >= _SAMPLE_SECONDS_MIN or not row["seconds"]):
             row["seconds"].append([round(now - self._began, 1), round((cpu - used) / (now - before), 3), size])
 
     def rows(self) -> list[dict[str, Any]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -10,6 +11,9 @@ from typing import Any, Final
 from knarr.cluster.refusal import Refusal
 
 Result = dict[str, Any]
+INTERRUPTED: Final = "interrupted"
+HARNESS: Final = "this harness"
+_TOTAL: Final = "control plane"
 _WORST: Final = 8  # rows of the server's metrics in the text
 
 
@@ -62,23 +66,45 @@ def text(result: Result) -> str:
 
 def used(row: dict[str, Any]) -> tuple[str, ...]:
     """The resources of a process: CPU seconds, average and maximum cores, memory."""
-    took = row["seconds"][-1][0] - row["seconds"][0][0] if len(row["seconds"]) > 1 else 0
+    took = row.get("metered_seconds") or (row["seconds"][-1][0] - row["seconds"][0][0] if row["seconds"] else 0)
     cores = [each[1] for each in row["seconds"]] or [0.0]
     mean = f"{row['cpu_seconds'] / took:.2f}" if took else "-"
     return row["process"], f"{row['cpu_seconds']:.1f} s", mean, f"{max(cores):.2f}", f"{row['memory_mib']:.0f} MiB"
+
+
+def subject(result: Result) -> str:
+    server = f"{result['server']} ({result['version']})"
+    return f"{result['scenario']} on {server}, {result['nodes']} hollow nodes, {result['seconds']:.0f} s"
+
+
+def verdict(result: Result) -> str:
+    if result["stopped"] == INTERRUPTED:
+        return "the run is incomplete"
+    return f"Kubernetes' service levels are {'met' if result['held'] else 'MISSED'}"
+
+
+def reasons(result: Result) -> list[str]:
+    """Why the levels were not met."""
+    lines = [f"stopped early: {result['stopped']}"] if result["stopped"] else []
+    for rows, source in ((result["calls"], ""), (result["served"], ", by the server's metrics")):
+        for row in (row for row in rows if not row["held"]):
+            slow = f"the 99th percentile is {milliseconds(row['p99_ms'])}, the limit {seconds(row['limit_ms'])}"
+            why = f"{row['failed']} of {row['count']} failed" if row["p99_ms"] is None else slow
+            lines.append(f"missed: {name(row)}{source}: {why}")
+    if not result["held"] and result.get("unstarted"):
+        lines.append(f"{result['unstarted']} of the pods had not started when the run ended")
+    return lines
 
 
 def remarks(result: Result) -> list[str]:
     """Remarks below the tables."""
     harness = result["harness"]
     lines = [
-        f"{result['scenario']} on {result['server']} ({result['version']}), {result['nodes']} hollow nodes, "
-        f"{result['seconds']:.0f} s: Kubernetes' service levels are {'met' if result['held'] else 'MISSED'}",
+        f"{subject(result)}: {verdict(result)}",
+        *reasons(result),
         f"the harness used {harness['cores']:.2f} of {harness['of']} cores, {harness['share']:.0%} of the CPU "
         "time used on this machine",
     ]
-    if result["stopped"]:
-        lines.append(f"stopped early: {result['stopped']}")
     for fault in result["faults"]:
         after = (
             "no request succeeded after it"
@@ -117,15 +143,45 @@ def load(path: str) -> Result:
 
 
 def compare(one: Result, other: Result) -> str:
-    """The latencies of both; the ratio is B's 99th percentile divided by A's."""
-    sides = [{name(row): row for row in result["calls"]} for result in (one, other)]
-    rows = [("WHAT", "P50 A", "P50 B", "P99 A", "P99 B", "B/A", "LEVEL A", "LEVEL B")]
-    for what in dict.fromkeys([*sides[0], *sides[1]]):
-        both = [side.get(what) for side in sides]
-        times = [milliseconds(row[key]) if row else "-" for key in ("p50_ms", "p99_ms") for row in both]
-        slow = [row["p99_ms"] if row else None for row in both]
-        ratio = f"{slow[1] / slow[0]:.2f}" if slow[0] and slow[1] else "-"
-        levels = [level(row) if row else "-" for row in both]
-        rows.append((what, *times, ratio, *levels))  # type: ignore[arg-type]
     heads = [f"{side}: {remarks(result)[0]}" for side, result in zip("AB", (one, other), strict=True)]
-    return "\n".join([*heads, "", table(rows)])
+    return "\n\n".join(["\n".join(heads), *map(table, comparison(one, other))])
+
+
+def comparison(one: Result, other: Result) -> list[list[Sequence[str]]]:
+    """The latencies of two runs as a table, and their CPU time and memory as another. A ratio is B divided by A."""
+    calls = [{name(row): row for row in result["calls"]} for result in (one, other)]
+    latencies: list[Sequence[str]] = [("WHAT", "P50 A", "P50 B", "P99 A", "P99 B", "B/A", "LEVEL A", "LEVEL B")]
+    for what in dict.fromkeys([*calls[0], *calls[1]]):
+        both = [side.get(what) for side in calls]
+        times = [milliseconds(row[key]) if row else "-" for key in ("p50_ms", "p99_ms") for row in both]
+        ratio = _ratio(*(row["p99_ms"] if row else None for row in both))
+        latencies.append((what, *times, ratio, *(level(row) if row else "-" for row in both)))
+    sides = [_usage(result) for result in (one, other)]
+    usage: list[Sequence[str]] = [("PROCESS", "CPU A", "CPU B", "B/A", "MEMORY A", "MEMORY B", "B/A")]
+    for process in sorted(dict.fromkeys([*sides[0], *sides[1]]), key=lambda role: (role == HARNESS, role == _TOTAL)):
+        cpu, memory = zip(*(side.get(process, (None, None)) for side in sides), strict=True)
+        cpu_cells = ["-" if each is None else f"{each:.1f} s" for each in cpu]
+        memory_cells = ["-" if each is None else f"{each:.0f} MiB" for each in memory]
+        usage.append((process, *cpu_cells, _ratio(*cpu), *memory_cells, _ratio(*memory)))
+    return [latencies, usage] if len(usage) > 1 else [latencies]
+
+
+def _usage(result: Result) -> dict[str, tuple[float, float]]:
+    """CPU seconds and MiB by role, and in total. Processes of one role add up, unless one has replaced another."""
+    usage: dict[str, tuple[float, float]] = {}
+    by_role: dict[str, list[dict[str, Any]]] = {}
+    for row in result["processes"]:
+        by_role.setdefault(row["process"].partition(" (")[0], []).append(row)
+    for role, rows in by_role.items():
+        together: Counter[float] = Counter()
+        for row in rows:
+            together.update({at: size for at, _, size in row["seconds"]})
+        memory = max([*together.values(), *(row["memory_mib"] for row in rows)])
+        usage[role] = sum(row["cpu_seconds"] for row in rows), memory
+    if servers := [each for role, each in usage.items() if role != HARNESS]:
+        usage[_TOTAL] = sum(cpu for cpu, _ in servers), sum(memory for _, memory in servers)
+    return usage
+
+
+def _ratio(one: float | None, other: float | None) -> str:
+    return f"{other / one:.2f}" if one and other else "-"

@@ -24,7 +24,7 @@ from knarr.kits import clock
 from knarr.load.host import Usage, connections
 from knarr.load.nodes import HollowNodes, merged
 from knarr.load.remove import remove
-from knarr.load.report import Result
+from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
 from knarr.load.steps import LABEL, Progress, Say, Steps, TimeUp
@@ -101,13 +101,18 @@ class _Run:
             figures = self._figures()
             await watcher.stop()
             await steps.stop()
-            if not work.cancelled() and (failure is None or isinstance(failure, TimeUp) or steps.moments):
+            if watcher.started and (failure is None or isinstance(failure, TimeUp) or steps.moments):
                 times = {
                     "version": version,
                     "began": began.strftime("%Y-%m-%dT%H:%M:%SZ"),
                     "seconds": round(seconds, 2),
                 }
-                show(self._result(watcher, str(failure or "")) | times | figures | {"harness": harness})
+                show(
+                    self._result(watcher, INTERRUPTED if work.cancelled() else str(failure or ""))
+                    | times
+                    | figures
+                    | {"harness": harness}
+                )
             kinds |= {made.resource for made in steps.made()}
             await remove(self._client, steps, self._nodes, {each for each in kinds if not each.namespaced}, self._say)
         finally:
@@ -151,6 +156,7 @@ class _Run:
             "steps": steps.moments,
             "faults": [each | {"gap": steps.recorder.gap(each["at"])} for each in steps.faults],
             "changes": steps.changes,
+            "unstarted": steps.unstarted,
             "errors": dict(steps.recorder.errors),
         }
 
@@ -211,7 +217,6 @@ class _Run:
                 raise Refusal(
                     f"cannot create namespaces and nodes: {error.message}", "check the server's log"
                 ) from None
-            self._steps.recorder.began = time.monotonic()
             await watcher.start()
             for step in self._scenario.steps:
                 await self._steps.do(step)

@@ -12,6 +12,7 @@ import inspect
 import re
 import runpy
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -190,7 +191,7 @@ def find(word: str, given: Mapping[str, float | int]) -> Scenario:
 def parse(text: bytes, name: str, given: Mapping[str, float | int]) -> Scenario:
     """name: used in messages."""
     try:
-        documents = list(yaml.load_all(text, Loader))
+        documents = [document for document in yaml.load_all(text, Loader) if document is not None]
     except yaml.YAMLError as error:
         mark, problem = getattr(error, "problem_mark", None), getattr(error, "problem", None)
         raise Refusal(f"{name}, line {mark.line + 1 if mark else 1}: {problem or error}", _MANUAL) from None
@@ -289,10 +290,19 @@ def _checked(given: Any, known: Any, where: str) -> dict[str, Any]:
                 f"{where} has no field {name!r}{nearest(str(name), known)}", f"it knows {', '.join(sorted(known))}"
             )
         wanted, accepts = _FIELDS[name]
+        value = _number(name, value) if isinstance(value, str) else value
         if not accepts(value):
             raise Refusal(f"{where}: {name!r} is {wanted}, not {value!r:.60}", _MANUAL)
         found[name] = value
     return found
+
+
+def _number(name: str, text: str) -> str | float:
+    """The number for a rate such as `1e3`, which PyYAML reads as a text. Any other text is returned unchanged."""
+    with suppress(ValueError):
+        if name == "rate" and re.fullmatch(r"[\d.]+[eE][-+]?\d+", text):
+            return float(text)
+    return text
 
 
 def _whole(least: int) -> Callable[[Any], bool]:

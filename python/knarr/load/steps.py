@@ -90,6 +90,7 @@ class Steps:
         self.progress: list[Progress] = []
         self.moments: list[dict[str, Any]] = []
         self.faults: list[dict[str, Any]] = []
+        self.unstarted = 0  # pods that were not Ready when the run ended
         self._client = client
         self._transport = client.transport
         self._kinds = Kinds(client, "")
@@ -120,7 +121,7 @@ class Steps:
             self._draining.cancel()
             await asyncio.gather(self._draining, return_exceptions=True)
             self._take()
-            self._starts.end()
+            self.unstarted = self._starts.end()
         for watches, _ in self._held:
             watches.cancel()
 

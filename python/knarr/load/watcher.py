@@ -11,11 +11,12 @@ from knarr.client.http import HttpClient
 from knarr.load import server_metrics
 from knarr.load.leader import addresses
 from knarr.load.processes import Found, Meter, control_plane
+from knarr.load.report import HARNESS
 from knarr.load.slo import Recorder
 
 _LOOK: Final = 1.0  # seconds
 _ASK: Final = 5.0  # seconds between two reads of /metrics, if the processes are not on this machine
-_HARNESS: Final = Found("this harness", os.getpid())
+_HARNESS: Final = Found(HARNESS, os.getpid())
 _REMOTE: Final = Found("server, by its /metrics", 0)
 
 
@@ -28,10 +29,20 @@ class Watcher:
         self._after: server_metrics.Metrics | None = None
         self._task: asyncio.Task[None] | None = None
 
+    @property
+    def started(self) -> bool:
+        return self._task is not None
+
     async def start(self) -> None:
+        """Find the processes and take the first sample. The run's clock starts then."""
+        found = await self._find()
         self._before = await server_metrics.look(self._client)
+        self._recorder.began = time.monotonic()
         self._meter = Meter(self._recorder.began)
-        self._task = asyncio.create_task(self._watch(self._meter))
+        self._meter.look([*found, _HARNESS])
+        if not found and self._before is not None:
+            self._meter.add(_REMOTE, self._recorder.began, self._before.cpu, self._before.memory)
+        self._task = asyncio.create_task(self._watch(self._meter, found))
 
     async def stop(self) -> None:
         if self._task is not None:
@@ -46,17 +57,16 @@ class Watcher:
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []
 
-    async def _watch(self, meter: Meter) -> None:
-        found = await self._find()
-        while True:
-            whole = meter.look([*found, _HARNESS])
-            if not found:
-                metrics = await server_metrics.look(self._client)
-                if metrics is not None:
+    async def _watch(self, meter: Meter, found: list[Found]) -> None:
+        try:
+            while True:
+                await asyncio.sleep(_LOOK if found else _ASK)
+                if not meter.look([*found, _HARNESS]):
+                    found = await self._find() or found
+                if not found and (metrics := await server_metrics.look(self._client)) is not None:
                     meter.add(_REMOTE, time.monotonic(), metrics.cpu, metrics.memory)
-            await asyncio.sleep(_LOOK if found else _ASK)
-            if not whole:
-                found = await self._find() or found
+        finally:
+            meter.look([*found, _HARNESS])
 
     async def _find(self) -> list[Found]:
         try:

@@ -171,17 +171,19 @@ def test_a_server_that_is_too_slow_for_a_wait_has_broken_its_levels(cluster: Clu
     done = load(cluster, file)
     assert done.returncode == 1
     assert "stopped early: 0 of 1 pods of 'a' were ready within 1 s" in done.stdout
+    assert "1 of the pods had not started when the run ended" in done.stdout
     assert left(cluster) == []
 
 
-def test_ctrl_c_removes_everything(cluster: Cluster) -> None:
+def test_ctrl_c_reports_and_removes_everything(cluster: Cluster) -> None:
     command = [KNARR, "load", "churn", "--nodes", "2", "--kubeconfig", cluster.kubeconfig]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as run:
-        assert run.stderr is not None
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
+        assert run.stdout is not None and run.stderr is not None
         assert run.stderr.readline().startswith("create web: 1 in")
         assert len(left(cluster)) == 5  # a namespace, two nodes, their Leases
         os.kill(run.pid, signal.SIGINT)
         assert "all objects of this run are removed" in run.stderr.read()
+        assert re.search(r"^create services(.|\n)*the run is incomplete$", run.stdout.read(), re.M)
     assert run.returncode == 1
     assert left(cluster) == []
 

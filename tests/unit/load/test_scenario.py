@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.refusal import Refusal
-from knarr.load.scenario import Create, Together, Watch, find, parse, shipped
+from knarr.load.scenario import Create, List, Together, Watch, find, parse, shipped
 from knarr.load.steps import LABEL, labelled
 
 MANUAL = Path(__file__).parents[3] / "docs" / "load.md"
@@ -61,6 +61,7 @@ def test_flags_win_over_the_scenario_and_not_over_a_step() -> None:
             "characters, or metadata with name, labels, annotations, not {'labels': {}, 'uid': 'x'}",
         ),
         ("steps: []\nsteps: []", "x, line 2: the key 'steps' occurs twice"),
+        ("steps: {{ x }}", "x, line 1: a key must be a text: put a value that begins with `{` in quotes"),
         ("steps: []", "x has no steps"),
         ("- a", "x is not a scenario"),
     ],
@@ -85,6 +86,11 @@ def test_texts_are_what_kubernetes_makes_of_them() -> None:
     [step] = parse(text.encode(), "x", {}).steps
     assert isinstance(step, Create)
     assert step.object["data"] == {"date": "2026-01-01", "time": "1:30", "number": 8, "share": 1.5, True: "y"}
+
+
+def test_a_scenario_may_be_written_like_a_manifest() -> None:
+    [step] = parse(b"---\nrate:\t1e3\nsteps:\n- list: {kind:\tpods}\n---\n", "x", {}).steps
+    assert isinstance(step, List) and (step.rate, step.kind) == (1000, "pods")
 
 
 def test_the_manuals_program_is_valid(tmp_path: Path) -> None:

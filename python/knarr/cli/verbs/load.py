@@ -15,6 +15,7 @@ from knarr.cluster.refusal import Refusal
 @click.command()
 @click.argument("scenario", metavar="SCENARIO|FILE | compare A B", nargs=-1, required=True)
 @click.option("--kubeconfig", metavar="FILE", help="The server to test.  [default: as for kubectl]")
+@click.option("--context", "context_name", metavar="NAME", help="The context of the kubeconfig to use.")
 @click.option("--nodes", type=click.IntRange(0), help="Number of hollow nodes. 0: use the cluster's own nodes.")
 @click.option("--watches", type=click.IntRange(1), help="Number of watches per hollow node. A real node has 18.")
 @click.option(
@@ -31,6 +32,7 @@ def command(
     /,
     scenario: tuple[str, ...],
     kubeconfig: str | None,
+    context_name: str | None,
     output: str,
     html: str | None,
     yes_load_this_server: bool,
@@ -40,13 +42,16 @@ def command(
 
     Included scenarios: churn, density, failover, list-storm, rollout, watch-storm. The exit code is 1 if a level is
     missed. `compare` shows two results of `-o json` side by side."""
-    from knarr.load import report
+    from knarr.load import html_report, report
 
     if scenario[0] == "compare":
         flags = [name for name in context.params if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
-        if len(scenario) != 3 or flags != ["scenario"]:
-            raise click.UsageError("compare takes two files and no options")
-        click.echo(report.compare(report.load(scenario[1]), report.load(scenario[2])))
+        if len(scenario) != 3 or not {*flags} <= {"scenario", "html"}:
+            raise click.UsageError("compare takes two files, and no option but --html")
+        results = report.load(scenario[1]), report.load(scenario[2])
+        click.echo(report.compare(*results))
+        if html is not None:
+            Path(html).write_text(html_report.comparison_page(*results), encoding="utf-8")
         return
     if len(scenario) != 1:
         raise click.UsageError("only one scenario can run at a time")
@@ -56,13 +61,12 @@ def command(
 
     from knarr.client.kubeconfig import ConfigError, connect
     from knarr.load.host import is_here
-    from knarr.load.html_report import page
     from knarr.load.run import run
     from knarr.load.scenario import find
 
     chosen = find(scenario[0], {name: value for name, value in given.items() if value is not None})
     try:
-        connection = connect(kubeconfig)
+        connection = connect(kubeconfig, context_name or "")
     except ConfigError as error:
         raise Refusal(str(error)) from None  # it says what to do
     if not yes_load_this_server and not is_here(connection):
@@ -78,7 +82,7 @@ def command(
         held = result["held"]
         if html is not None:
             with open(html, "w", encoding="utf-8") as file:
-                file.write(page(result))
+                file.write(html_report.page(result))
         if output == "json":
             import json
 

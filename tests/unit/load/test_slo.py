@@ -10,7 +10,7 @@ import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 from knarr.load.host import connections, is_here
-from knarr.load.html_report import page
+from knarr.load.html_report import comparison_page, page
 from knarr.load.report import compare, text
 from knarr.load.server_metrics import Metrics
 from knarr.load.server_metrics import rows as served
@@ -51,7 +51,8 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
         recorder.add(Call("create", "pods"), recorder.began + at, seconds)
     result = {
         "scenario": "<b>", "server": "https://x", "version": "v1", "nodes": 2, "seconds": 3.0, "held": False,
-        "began": "now", "calls": recorder.rows(), "steps": [{"step": "create <i>", "at": 0.0}],
+        "began": "now", "calls": recorder.rows(),
+        "steps": [{"step": "create <i>", "done": 1, "seconds": 1.0, "at": 0.0}],
         "changes": 0, "stopped": "", "errors": {"Timeout": 1}, "connections": 1, "ready": 1,
         "served": [{"verb": "list", "resource": "pods", "scope": "cluster", "count": 3, "p50_ms": 1.0, "p99_ms": 2.0,
                     "limit_ms": 30000.0, "held": True}],
@@ -71,6 +72,10 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     for plot in plots:
         assert xml.dom.minidom.parseString(f"<svg{plot}</svg>").getElementsByTagName("circle")
     assert "create pods  20.0 ms  20.0 ms  failed  failed  -    MISSED   MISSED" in compare(result, result)
+    assert "control plane  1.0 s  1.0 s  1.00  9 MiB     9 MiB     1.00" in compare(result, result)
+    assert "control plane" in comparison_page(result, result)
+    assert shown.index("service levels are MISSED") < shown.index("missed: create pods") < shown.index("<table>")
+    assert ">limit 1 s<" in plots[0] and ">killed etcd<" in plots[0]
 
 
 METRICS = """

@@ -1,0 +1,122 @@
+"""A plot over the seconds of a run, in SVG: series, their limits, the steps and the faults."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from html import escape
+from typing import Final, NamedTuple
+
+from knarr.load.report import Result, seconds
+
+_WIDTH, _LEFT, _RIGHT = 960, 84, 936
+_AREA_HEIGHT: Final = 240
+_LINE_HEIGHT: Final = 16  # of a row of labels
+_LETTER_WIDTH: Final = 7.5  # generous, because the font is not known
+_LABEL_ROWS_MAX: Final = 4
+_RED: Final = "#b00020"
+_COLORS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000")
+# Series with equal values stay visible, because their dashes and circles differ.
+_DASHES: Final = ("none", "8 4", "2 3")
+_RADII: Final = (1.5, 3, 4.5)
+
+Scale = Callable[[float], float]
+
+
+class Series(NamedTuple):
+    """points: (second, value). limit: what its values should not exceed."""
+
+    name: str
+    points: list[tuple[float, float]]
+    limit: float | None = None
+
+
+def plot(result: Result, series: Sequence[Series], unit: str, *, logarithmic: bool = False) -> str:
+    if logarithmic:
+        series = [each._replace(points=[point for point in each.points if point[1] > 0]) for each in series]
+    limits = sorted({each.limit for each in series if each.limit})
+    values = [*(value for each in series for _, value in each.points), *limits]
+    ticks = _logarithmic_ticks(values or [1.0]) if logarithmic else _linear_ticks(max(values, default=0.0) or 1.0)
+    end: float = max([result["seconds"], 1.0, *(at for each in series for at, _ in each.points)])
+
+    def x(at: float) -> float:
+        return round(_LEFT + at / end * (_RIGHT - _LEFT), 1)
+
+    labels = _moment_labels(result, x)
+    top = _LINE_HEIGHT * (max((row for _, row, _, _ in labels), default=0) + 2)
+    bottom = top + _AREA_HEIGHT
+
+    def y(value: float) -> float:
+        low, given, high = (math.log10(each) if logarithmic else each for each in (ticks[0], value, ticks[-1]))
+        return round(bottom - (given - low) / (high - low) * _AREA_HEIGHT, 1)
+
+    parts = []
+    for tick in ticks:
+        parts.append(f'<path d="M{_LEFT} {y(tick)}H{_RIGHT}" stroke="#e4e4e4"/>')
+        parts.append(_text(_LEFT - 6, y(tick) + 4, f"{tick:g} {unit}", anchor="end"))
+    parts += [_text(x(at), bottom + 18, f"{at:g} s", anchor="middle") for at in _linear_ticks(end) if at <= end]
+    for at, row, text, color in labels:
+        baseline, overflows = _LINE_HEIGHT * (row + 1), at + _width(text) > _WIDTH
+        parts.append(f'<path d="M{at} {baseline + 3}V{bottom}" stroke="{color}" stroke-dasharray="3" opacity=".6"/>')
+        parts.append(_text(at, baseline, text, color, "end" if overflows else "start"))
+    for limit in limits:
+        parts.append(f'<path d="M{_LEFT} {y(limit)}H{_RIGHT}" stroke="{_RED}"/>')
+        parts.append(_text(_RIGHT, y(limit) + 13, f"limit {seconds(limit)}", _RED, "end"))
+    left, baseline = 0.0, bottom + 44
+    for number, each in enumerate(series):
+        points = [(x(at), y(value), f"{each.name}, second {at:g}: {value:g} {unit}") for at, value in each.points]
+        name = f"{each.name} (limit {seconds(each.limit)})" if each.limit else each.name
+        if left + 40 + _width(name) > _WIDTH:
+            left, baseline = 0.0, baseline + _LINE_HEIGHT + 4
+        key = [(left + offset, baseline - 4.0, name) for offset in (6, 30)]
+        parts += [*_line(number, points), *_line(number, key), _text(left + 40, baseline, name)]
+        left += 50 + _width(name)
+    return f'<svg viewBox="0 0 {_WIDTH} {baseline + 8}" role="img">{"".join(parts)}</svg>'
+
+
+def _moment_labels(result: Result, x: Scale) -> list[tuple[float, int, str, str]]:
+    """Position, row, text and color of each step and fault. A step for which no row has room gets only its number."""
+    steps = sorted(result["steps"], key=lambda step: step["at"])
+    moments = [(step["at"], f"{number} {step['step']}", "#555") for number, step in enumerate(steps, 1)]
+    moments += [(fault["at"], fault["fault"], _RED) for fault in result["faults"]]
+    ends, labels = [-math.inf] * (_LABEL_ROWS_MAX + 1), []
+    for at, text, color in sorted(moments, key=lambda moment: moment[0]):
+        left = x(at) - _width(text) if x(at) + _width(text) > _WIDTH else x(at)
+        row = next((row for row in range(_LABEL_ROWS_MAX) if ends[row] <= left), _LABEL_ROWS_MAX)
+        if row == _LABEL_ROWS_MAX and color != _RED:
+            left, text = x(at), text.partition(" ")[0] if ends[row] <= x(at) else ""
+        ends[row] = max(ends[row], left + _width(text))
+        labels.append((x(at), row, text, color))
+    return labels
+
+
+def _line(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
+    """points: x, y, tooltip."""
+    stroke, style = f'fill="none" stroke="{_COLORS[number % len(_COLORS)]}" stroke-width="1.5"', number % len(_DASHES)
+    path = " ".join(f"{x},{y}" for x, y, _ in points)
+    yield f'<polyline points="{path}" {stroke} stroke-dasharray="{_DASHES[style]}"/>'
+    for x, y, tooltip in points:
+        yield f'<circle cx="{x}" cy="{y}" r="{_RADII[style]}" {stroke}><title>{escape(tooltip)}</title></circle>'
+
+
+def _text(x: float, y: float, text: str, color: str = "#222", anchor: str = "start") -> str:
+    return f'<text x="{x}" y="{y}" fill="{color}" text-anchor="{anchor}">{escape(text)}</text>'
+
+
+def _width(text: str) -> float:
+    return _LETTER_WIDTH * (len(text) + 1)
+
+
+def _linear_ticks(highest: float) -> list[float]:
+    """From 0, in at most six round steps."""
+    power = 10.0 ** math.floor(math.log10(highest))
+    step = next(power * factor for factor in (0.2, 0.5, 1.0, 2.0) if highest <= power * factor * 6)
+    return [round(step * number, 9) for number in range(math.ceil(highest / step) + 1)]
+
+
+def _logarithmic_ticks(values: Sequence[float]) -> list[float]:
+    """Powers of ten; also 2 and 5 times those if the range is small."""
+    low = math.floor(math.log10(min(values)))
+    high = max(math.ceil(math.log10(max(values))), low + 1)
+    factors = (1, 2, 5) if high - low <= 4 else (1,)
+    return [*(factor * 10.0**power for power in range(low, high) for factor in factors), 10.0**high]
