@@ -39,6 +39,7 @@ DOCUMENTED = (
 # Classes that nothing exports, but that public functions return.
 RETURNED = {
     "knarr.apiserver.local": ("Local",),
+    "knarr.client.log_search": ("LogLine", "LogNotice", "PartialResult"),
     "knarr.sdk.forward": ("Forward",),
     "knarr.sdk.informer": ("Informer", "SyncInformer"),
     "knarr.sdk.objects": ("Object",),

@@ -7,7 +7,7 @@ authentication, authorization and flow control, and raises StatusError to refuse
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -34,7 +34,8 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request. params: the parts of the path that the route's pattern names; headers: lower-case names."""
+    """One request. params: the parts of the path that the route's pattern names; headers: lower-case names.
+    query has the last value of each name, query_pairs all of them."""
 
     user: User
     method: str
@@ -43,6 +44,7 @@ class Request:
     query: Mapping[str, str]
     headers: Mapping[str, str]
     body: bytes
+    query_pairs: Sequence[tuple[str, str]] = ()
 
     def object(self, api_version: str, kind: str, *older: str) -> Object:
         """The body as an object of this kind. older: other apiVersions to accept. Raises StatusError (400, 415) for
@@ -86,12 +88,31 @@ class Response:
 
 
 @dataclass(frozen=True, slots=True)
+class StreamedResponse:
+    """A response with code 200 that is sent while it is produced, in the event loop of streams.py.
+
+    subject: what to call such responses in a 429. weight: how much it counts for the limits. keep_alive: is sent while
+    there are no chunks.
+    """
+
+    subject: str
+    content_type: str
+    chunks: AsyncIterator[bytes]
+    weight: int
+    keep_alive: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
 class Route:
-    """A method and a path pattern with `{parameters}`, and the handler."""
+    """A method and a path pattern with `{parameters}`, and the handler.
+
+    authorizes: the handler checks permissions, so every authenticated user reaches it. Not for the path of a resource.
+    """
 
     method: str
     pattern: str
-    handler: Callable[[ApiServer, Request], Response]
+    handler: Callable[[ApiServer, Request], Response | StreamedResponse]
+    authorizes: bool = False
 
 
 def answer(request: Request, value: Object, code: int = 200, protobuf: bool = True) -> Response:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import platform
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from importlib import resources
@@ -17,7 +18,7 @@ from knarr.admission import all_plugins
 from knarr.apiserver import routes
 from knarr.apiserver.definitions import Definitions
 from knarr.apiserver.figures import store_metrics
-from knarr.apiserver.http import Object, Request, Response, Route, User
+from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.usage import Usage, from_agent
@@ -25,9 +26,12 @@ from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
 
 if TYPE_CHECKING:
+    from knarr.apiserver.streams import Streams
     from knarr.declare import Kind
 
 log = logging.getLogger("knarr.apiserver")
+
+CoreResponse = tuple[int, str, "bytes | _core.ResponseStream", Mapping[str, str]]
 
 # the Kubernetes API level that is served
 LEVEL = "1.34.2"
@@ -96,6 +100,8 @@ class ApiServer:
         self.add_kinds(*kinds)
         self.gateway = _core.Gateway(self.machinery, **authn)
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
+        self._streams: Streams | None = None
+        self._streams_lock = threading.Lock()
         for route in cold:
             self.add_route(route)
         self.scheduler: _core.Scheduler | None = None
@@ -193,6 +199,8 @@ class ApiServer:
 
     def stop(self) -> None:
         """Stop serving, then leading and scheduling, then the store."""
+        if self._streams is not None:
+            self._streams.stop()
         self.gateway.stop()
         self.definitions.stop()
         if self.leading is not None:
@@ -270,11 +278,11 @@ class ApiServer:
         """Remove a cold route. Raises KeyError if it does not exist."""
         self.gateway.remove_route(route.method, route.pattern)
 
-    def handler_of(self, route: Route) -> Callable[[Any], tuple[int, str, bytes, Mapping[str, str]]]:
+    def handler_of(self, route: Route) -> Callable[[Any], CoreResponse]:
         """A route in the form that the core calls. A StatusError becomes its Status; the core reports all other
         exceptions."""
 
-        def handle(asked: Any) -> tuple[int, str, bytes, Mapping[str, str]]:
+        def handle(asked: Any) -> CoreResponse:
             request = Request(
                 user=_user(asked.user),
                 method=asked.method,
@@ -283,15 +291,27 @@ class ApiServer:
                 query=dict(asked.query),
                 headers=asked.headers,
                 body=bytes(asked.body),
+                query_pairs=asked.query,
             )
             try:
                 answer = route.handler(self, request)
+                if isinstance(answer, StreamedResponse):
+                    return 200, answer.content_type, self._start_stream(request.user, answer), {}
             except StatusError as error:
                 body = json.dumps(error.status(), separators=(",", ":")).encode() + b"\n"
                 answer = Response(error.code, body)
             return answer.code, answer.content_type, answer.body, answer.headers
 
         return handle
+
+    def _start_stream(self, user: User, response: StreamedResponse) -> _core.ResponseStream:
+        from knarr.apiserver.streams import Streams  # only streams need asyncio
+
+        with self._streams_lock:
+            streams = self._streams = self._streams or Streams()
+        body = _core.ResponseStream()
+        streams.start(user, response, body)
+        return body
 
     def authenticate(self, token: str, audiences: list[str]) -> tuple[User | None, list[str], str]:
         """Check a ServiceAccount token. Returns (user, matching audiences, "") or (None, [], error)."""

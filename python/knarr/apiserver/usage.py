@@ -135,15 +135,26 @@ class Usage:
             return None
 
 
-def from_agent(pki_dir: str | None, node: Object) -> str:
-    """Read a node's metrics, with the client certificate that the API server uses for kubelets. Raises OSError."""
+def agent_address(node: Object) -> tuple[str, int]:
+    """The host and port of a node's HTTPS server. The host is empty if the node has no InternalIP."""
+    status = node["status"]
+    host = next((each["address"] for each in status.get("addresses") or () if each["type"] == "InternalIP"), "")
+    return host, ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port") or _PORT
+
+
+def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
+    """Trusts the cluster's CA, and has the client certificate that the API server uses for kubelets. Raises OSError."""
     if pki_dir is None:
         raise OSError("this server has no certificate for nodes")
-    status, pki = node["status"], Path(pki_dir)
-    host = next((each["address"] for each in status.get("addresses") or () if each["type"] == "InternalIP"), "")
-    port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port") or _PORT
+    pki = Path(pki_dir)
     context = ssl.create_default_context(cafile=str(pki / "ca.crt"))
     context.load_cert_chain(pki / "kubelet-client.crt", pki / "kubelet-client.key")
+    return context
+
+
+def from_agent(pki_dir: str | None, node: Object) -> str:
+    """Read a node's metrics. Raises OSError."""
+    context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT, context=context)
     try:
         connection.request("GET", "/metrics/resource")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 SEARCH_PATH = "/knarr/v1/logs"
@@ -20,6 +22,15 @@ _TEXTS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
+_TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)", re.ASCII)
+
+
+def parse_time(text: str) -> int:
+    """An RFC 3339 time in nanoseconds since 1970. Raises ValueError."""
+    if (found := _TIME.fullmatch(text)) is None:
+        raise ValueError(f"{text!r} is not an RFC 3339 time")
+    seconds = int(datetime.fromisoformat(found[1] + found[3]).timestamp())
+    return seconds * 10**9 + int((found[2] or "")[:9].ljust(9, "0"))
 
 
 @dataclass(frozen=True, kw_only=True)

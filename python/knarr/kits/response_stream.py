@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from typing import Final, Protocol
 
@@ -22,14 +23,19 @@ class Writer(Protocol):
     def try_write(self, data: bytes) -> bool | None: ...
 
 
-async def pump(writer: Writer, chunks: AsyncIterator[bytes], keep_alive: bytes = b"") -> None:
-    """Returns when the chunks end or the client leaves, and closes them. keep_alive: is written while none arrive."""
+async def pump(
+    writer: Writer, chunks: AsyncIterator[bytes], keep_alive: bytes = b"", stall_seconds: float | None = None
+) -> None:
+    """Returns when the chunks end or the client leaves, and closes them.
+
+    keep_alive: is written while no chunks arrive. stall_seconds: a client that reads nothing for this long has left.
+    """
     following = asyncio.ensure_future(_next(chunks))
     try:
         while True:
             done, _ = await asyncio.wait((following,), timeout=CLIENT_CHECK_SECONDS)
             chunk = following.result() if done else keep_alive
-            if chunk is None or writer.closed or not await _write(writer, chunk):
+            if chunk is None or writer.closed or not await _write(writer, chunk, stall_seconds):
                 return
             if done:
                 following = asyncio.ensure_future(_next(chunks))
@@ -44,11 +50,14 @@ async def _next(chunks: AsyncIterator[bytes]) -> bytes | None:
     return await anext(chunks, None)
 
 
-async def _write(writer: Writer, chunk: bytes) -> bool:
+async def _write(writer: Writer, chunk: bytes, stall_seconds: float | None) -> bool:
     """Returns whether the client is still there. It waits without a thread, which a client could keep forever."""
     for start in range(0, len(chunk), PIECE_BYTES_MAX):
         piece, backoff = chunk[start : start + PIECE_BYTES_MAX], Backoff(*WRITE_RETRY_SECONDS)
-        while (written := writer.try_write(piece)) is None:  # noqa: ASYNC110 - the core has no event for this
+        began = time.monotonic()
+        while (written := writer.try_write(piece)) is None:  # the core has no event for this
+            if stall_seconds is not None and time.monotonic() - began > stall_seconds:
+                return False
             await asyncio.sleep(backoff.next())
         if not written:
             return False

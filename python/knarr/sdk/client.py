@@ -30,6 +30,7 @@ from knarr.client.protocol import PatchBody, PatchType
 from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, selector
+from knarr.sdk.log_search import LogSearch
 from knarr.sdk.objects import InputError, Object, read, wrap
 from knarr.sdk.streams import Command, Listing, Logs, Session, open_session
 from knarr.sdk.wait import Condition, WaitTimeout, parse, why_not
@@ -56,7 +57,7 @@ class Event(NamedTuple):
     object: Any
 
 
-class Client:
+class Client(LogSearch):
     """kubeconfig: a file, or a Connection; None: like kubectl, and in a pod its ServiceAccount. Raises ConfigError for
     invalid settings. Results are `Object`s; errors are the classes of knarr.client.errors."""
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Generic, Literal, Protocol, TypeVar, overload
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
+from functools import wraps
+from typing import Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
@@ -15,6 +16,7 @@ from knarr.sdk.informer import Index, SyncInformer
 from knarr.sdk.streams import Ended, Session
 from knarr.sdk.wait import Condition
 
+P = ParamSpec("P")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 Items = list[Any]
@@ -92,6 +94,18 @@ class SyncHttp:
 
     def stream(self, path: str, **options: Any) -> Iterator[bytes]:
         return each(self._http.stream(path, **options))
+
+
+def _blocking(
+    method: Callable[Concatenate[Client, P], AsyncGenerator[T, None]],
+) -> Callable[Concatenate[SyncClient, P], Iterator[T]]:
+    """A generator method of `Client` as one of `SyncClient`, with the same parameters."""
+
+    @wraps(method)
+    def iterate(self: SyncClient, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
+        return each(method(self._client, *arguments, **options))
+
+    return iterate
 
 
 class SyncClient:
@@ -215,6 +229,8 @@ class SyncClient:
         """The text, or with `follow` the lines as they arrive."""
         logs = self._client.logs(pod, container, follow=follow, **options)
         return each(aiter(logs)) if follow else finish(logs._all())
+
+    search_logs = _blocking(Client.search_logs)
 
     @overload
     def exec(

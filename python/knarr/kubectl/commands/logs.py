@@ -14,6 +14,7 @@ from knarr.client.workloads import DEFAULT_CONTAINER, by_logging, container_name
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.log_search import SEARCH_FLAGS, is_search, run_search
 from knarr.kubectl.remote.streams import put
 from knarr.kubectl.resource.builder import SELECTOR, Item
 from knarr.kubectl.session import Object, Place, Session
@@ -35,6 +36,8 @@ class Log(NamedTuple):
 
 def _logs(session: Session, line: Line) -> None:
     flags, words = line.flags, line.words
+    if is_search(flags):
+        return run_search(session, line)
     if len(words) > 2 or (not words and not flags.selector):
         needed = "POD or TYPE/NAME is a required argument for the logs command"
         raise line.misused(f"expected '{_USAGE}'.\n{needed}")
@@ -206,7 +209,7 @@ async def _together(session: Session, logs: list[Log], ignore_errors: bool) -> N
 
 COMMAND = Command(
     usage="(POD | TYPE/NAME | -l SELECTOR) [-c CONTAINER] [flags]",
-    help="Print the output of containers.",
+    help="Print the output of containers. On a knarr cluster, it also searches stored logs, which needs no POD.",
     run=_logs,
     flags=(
         CONTAINER,
@@ -225,5 +228,6 @@ COMMAND = Command(
         Flag("ignore-errors", "Print an error and go on with the other logs.", default=False),
         Flag("insecure-skip-tls-verify-backend", "Do not check the node's certificate.", default=False),
         running_timeout(20.0),
+        *SEARCH_FLAGS,
     ),
 )

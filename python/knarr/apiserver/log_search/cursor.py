@@ -1,0 +1,65 @@
+"""Where a followed search continues on a node after its connection broke. No I/O.
+
+A node sends live lines as it collects them, so only those of one container's stream are in the order of time. The
+search therefore continues a little before the newest line, and skips what each stream has already delivered.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from knarr.apiserver.log_search.records import NodeError, Record
+from knarr.kits.log_query import LogQuery, parse_time
+
+OVERLAP_NANOSECONDS: Final = 60 * 10**9
+_STREAMS_MAX: Final = 10_000
+_STREAM_FIELDS: Final = ("uid", "container", "attempt", "component", "stream")
+
+
+class Cursor:
+    """started: the time of the request, in nanoseconds."""
+
+    def __init__(self, query: LogQuery, started: int) -> None:
+        self._query = query
+        self._started = started
+        # For each stream: the time of its newest line, and the number of lines with exactly that time.
+        self._delivered: dict[int, tuple[str, int]] = {}
+        self._to_skip: dict[int, tuple[str, int]] = {}
+        self._oldest = self._newest = ""
+
+    def resume(self) -> LogQuery:
+        """The query for another connection."""
+        self._to_skip = dict(self._delivered)
+        bounds = [self._query.since or 0]
+        if self._newest:
+            bounds.append(parse_time(self._newest) - OVERLAP_NANOSECONDS)
+        if self._query.tail is not None:  # what the tail has left out stays out
+            bounds.append(min(parse_time(self._oldest), self._started) if self._oldest else self._started)
+        return replace(self._query, since=max(bounds) or None, tail=None)
+
+    def is_new(self, line: Record) -> bool:
+        """Call it once for each line that arrives. Raises NodeError for an impossible time."""
+        time: str = line["time"]
+        stream = hash(repr([line.get(name) for name in _STREAM_FIELDS]))
+        if stream in self._to_skip:
+            last, count = self._to_skip[stream]
+            if time < last or (time == last and count):
+                self._to_skip[stream] = last, count - (time == last)
+                return False
+            del self._to_skip[stream]
+        if time[:19] not in (self._newest[:19], self._oldest[:19]):
+            _check_time(time)
+        self._oldest, self._newest = min(self._oldest or time, time), max(self._newest, time)
+        last, count = self._delivered.pop(stream, ("", 0))
+        self._delivered[stream] = (time, 1) if time > last else (last, count + (time == last))
+        if len(self._delivered) > _STREAMS_MAX:
+            del self._delivered[next(iter(self._delivered))]  # the one that has been silent for longest
+        return True
+
+
+def _check_time(time: str) -> None:
+    try:
+        parse_time(time)
+    except ValueError:
+        raise NodeError("it sent an invalid time") from None

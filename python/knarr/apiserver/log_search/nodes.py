@@ -1,0 +1,99 @@
+"""Which nodes store logs, and the request to one of them."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+import time
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack
+from ipaddress import ip_address
+from typing import Final
+
+import aiohttp
+from yarl import URL
+
+from knarr.apiserver.local import Local
+from knarr.apiserver.log_search.records import NodeError
+from knarr.apiserver.usage import agent_address, agent_tls, is_hollow
+from knarr.errors import StatusError
+from knarr.kits.log_query import LogQuery
+
+Address = tuple[str, int]
+
+SILENCE_SECONDS_MAX = 10.0
+"""A node sends a keep-alive every two seconds."""
+LIST_SECONDS = 2.0
+_LIST_PAUSE_FACTOR: Final = 500
+"""A search spends at most one part in this many on listing nodes."""
+_ERROR_BYTES_MAX: Final = 300
+
+
+class NodeList:
+    """The nodes to search, without hollow ones. only: the name of one. Raises StatusError if that does not exist."""
+
+    def __init__(self, local: Local, only: str) -> None:
+        self._local, self._only = local, only
+        self.addresses: dict[str, Address] = {}
+        self._due = 0.0
+        self._read()
+
+    def refresh(self) -> None:
+        """Cheap enough to call often."""
+        if time.monotonic() >= self._due:
+            try:
+                self._read()
+            except StatusError:  # the named node was deleted: it stays in the list, and is reported as unavailable
+                self._due = time.monotonic() + LIST_SECONDS
+
+    def _read(self) -> None:
+        began = time.thread_time()
+        # This master's own state is enough. So logs can be searched while the cluster has no leader.
+        verb, query = "get" if self._only else "list", {"resourceVersion": "0"}
+        found = self._local.request(verb, "", "v1", "nodes", name=self._only, query=query)
+        nodes = [found] if self._only else found["items"]
+        self.addresses = {node["metadata"]["name"]: agent_address(node) for node in nodes if not is_hollow(node)}
+        self._due = time.monotonic() + max(LIST_SECONDS, (time.thread_time() - began) * _LIST_PAUSE_FACTOR)
+
+
+async def read_node(
+    pki_dir: str | None, address: Address, query: LogQuery, connecting: asyncio.Semaphore
+) -> AsyncGenerator[bytes, None]:
+    """The body of a node's response. It is read only as fast as it is consumed. Raises NodeError."""
+    try:
+        url = URL.build(scheme="https", host=str(ip_address(address[0])), port=address[1], path="/logSearch")
+    except ValueError:
+        raise NodeError("it has no valid InternalIP and port") from None
+    try:
+        async with AsyncExitStack() as stack:
+            session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False)
+            await stack.enter_async_context(session)
+            async with connecting, asyncio.timeout(SILENCE_SECONDS_MAX):
+                request = session.get(url, params=query.params(), ssl=agent_tls(pki_dir), allow_redirects=False)
+                response = await stack.enter_async_context(request)
+                await _check_status(response)
+            while chunk := await _read_chunk(response):
+                yield chunk
+    except TimeoutError:
+        raise NodeError(f"it did not respond for {SILENCE_SECONDS_MAX:g} s") from None
+    except aiohttp.ClientConnectorCertificateError:
+        raise NodeError("its certificate is not valid") from None
+    except (aiohttp.ClientPayloadError, aiohttp.ServerDisconnectedError):
+        raise NodeError("its response was cut off") from None
+    except (OSError, aiohttp.ClientError) as error:
+        number = None if isinstance(error, ssl.SSLError) else getattr(error, "errno", None)
+        raise NodeError(os.strerror(number).lower() if number else " ".join(str(error).split())) from None
+
+
+async def _check_status(response: aiohttp.ClientResponse) -> None:
+    if response.status == 404:
+        raise NodeError("it stores no logs, because it runs a kubelet or an older knarr")
+    if response.status != 200:
+        text = (await response.content.read(_ERROR_BYTES_MAX)).decode(errors="replace")
+        raise NodeError(f"it responded with {response.status}: {' '.join(text.split())}")
+
+
+async def _read_chunk(response: aiohttp.ClientResponse) -> bytes:
+    async with asyncio.timeout(SILENCE_SECONDS_MAX):
+        return await response.content.readany()

@@ -1,0 +1,142 @@
+"""The records of a search, one JSON object a line, and the checks on those that a node sends.
+
+    {"time":"2026-01-31T10:00:00.000000000Z","node":"a",...,"message":"text"}     a log line
+    {"notice":{"node":"a","reason":"Retention","message":"...","lines":12}}       lines are missing
+    {"caughtUp":true}                                                             with follow: live lines come next
+    {"end":true,"partial":false}                                                  the last record
+
+Empty lines keep the connection alive. A node's end record has no `partial`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from enum import Enum
+from operator import itemgetter
+from typing import Any, Final, NamedTuple
+
+from knarr.kits.log_query import LogQuery
+
+Record = dict[str, Any]
+
+CAUGHT_UP: Final = b'{"caughtUp":true}\n'
+RECORD_BYTES_MAX: Final = 10 << 20
+"""A line of 1 MiB needs up to 6 MiB in JSON, and 1.4 MiB more in base64."""
+_NOTICE_CHARACTERS_MAX: Final = 1000
+_LINE: Final = re.compile(rb'\{"time":"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z)","node":"([^"]*)"')
+_RESERVED: Final = frozenset(("notice", "caughtUp", "end", "partial"))
+_decode = json.JSONDecoder().decode
+
+time_of: Callable[[bytes], bytes] = itemgetter(slice(9, 39))
+"""The time of an encoded line. These bytes sort like the time itself."""
+
+
+class NodeError(Exception):
+    """Why a node's result is incomplete."""
+
+
+class Notice(NamedTuple):
+    """lines: how many are missing; 0 if that is unknown."""
+
+    node: str
+    reason: str
+    message: str
+    lines: int = 0
+
+    def encode(self) -> bytes:
+        return _encode({"notice": {name: value for name, value in self._asdict().items() if value}})
+
+
+class Mark(Enum):
+    CAUGHT_UP = "caughtUp"
+    END = "end"
+
+
+Item = list[bytes] | Notice | Mark
+"""A list has encoded lines without their newline, and is never empty."""
+
+
+def end(*, partial: bool) -> bytes:
+    return _encode({"end": True, "partial": partial})
+
+
+def _encode(record: Record) -> bytes:
+    return json.dumps(record, separators=(",", ":")).encode() + b"\n"
+
+
+class NodeDecoder:
+    """Splits a node's response into items. A node may speak only for itself, and only about what was authorized.
+
+    is_new: which lines to keep.
+    """
+
+    def __init__(self, node: str, query: LogQuery, is_new: Callable[[Record], bool] | None = None) -> None:
+        self._node, self._system, self._is_new = node, query.system, is_new
+        scope = {"node": node, "namespace": query.namespace, "pod": query.pod}
+        self._scope = {name: value for name, value in scope.items() if value}.items()
+        self._rest = bytearray()
+
+    @property
+    def buffered_bytes(self) -> int:
+        return len(self._rest)
+
+    def feed(self, chunk: bytes) -> Iterator[Item]:
+        """Raises NodeError, after it has yielded the valid records."""
+        head, newline, rest = chunk.rpartition(b"\n")
+        if newline:
+            encoded, self._rest = b"".join((self._rest, head)).split(b"\n"), bytearray()
+            yield from self._items(encoded)
+        self._rest += rest
+        if len(self._rest) > RECORD_BYTES_MAX:
+            raise NodeError("it sent a record that is too long")
+
+    def _items(self, encoded: list[bytes]) -> Iterator[Item]:
+        lines: list[bytes] = []
+        for text in filter(None, encoded):
+            record = _parse(text)
+            if self._is_line(text, record):
+                if self._is_new is None or self._is_new(record):
+                    lines.append(text)
+                continue
+            if lines:
+                yield lines
+                lines = []
+            yield self._other(record)
+        if lines:
+            yield lines
+
+    def _is_line(self, text: bytes, record: Record) -> bool:
+        # Both the bytes and the parsed fields are compared, because a key may occur twice.
+        head = _LINE.match(text)
+        return (
+            head is not None
+            and (head[1].decode(), head[2].decode()) == (record.get("time"), self._node)
+            and self._scope <= record.items()
+            and ("component" in record) == self._system
+            and isinstance(record.get("message"), str)
+            and _RESERVED.isdisjoint(record)
+        )
+
+    def _other(self, record: Record) -> Notice | Mark:
+        match record:
+            case {"time": _}:
+                pass
+            case {"end": True}:
+                return Mark.END
+            case {"caughtUp": True}:
+                return Mark.CAUGHT_UP
+            case {"notice": {"reason": str(reason), "message": str(message)} as notice}:
+                lines = notice["lines"] if isinstance(notice.get("lines"), int) else 0
+                return Notice(self._node, reason[:_NOTICE_CHARACTERS_MAX], message[:_NOTICE_CHARACTERS_MAX], lines)
+        raise NodeError("it sent an invalid record")
+
+
+def _parse(text: bytes) -> Record:
+    """Empty for anything but a JSON object."""
+    try:
+        record = _decode(text.decode())
+    except (ValueError, RecursionError):
+        return {}
+    return record if isinstance(record, dict) else {}

@@ -1,0 +1,31 @@
+"""Chooses where an authorized query is executed."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from knarr.apiserver.http import StreamedResponse
+from knarr.apiserver.log_search.fan_out import NODES_MAX, FanOut
+from knarr.apiserver.log_search.nodes import NodeList, read_node
+from knarr.errors import StatusError
+from knarr.kits.log_query import LogQuery
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+_WEIGHT_MIN: Final = 32
+"""A search counts as at least this many nodes."""
+_BYTES_PER_NODE: Final = 1 << 20
+
+_response = partial(StreamedResponse, "log searches", "application/x-ndjson", keep_alive=b"\n")
+
+
+def start(server: ApiServer, query: LogQuery) -> StreamedResponse:
+    """Raises StatusError."""
+    nodes = NodeList(server.local, query.node)
+    if len(nodes.addresses) > NODES_MAX:
+        raise StatusError.bad_request(f"a search reaches at most {NODES_MAX} nodes: name a node, or set logs.store")
+    weight = max(len(nodes.addresses), _WEIGHT_MIN)
+    search = FanOut(query, nodes, partial(read_node, server.pki_dir), weight * _BYTES_PER_NODE)
+    return _response(chunks=search.run(), weight=weight)

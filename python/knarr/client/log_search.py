@@ -1,0 +1,192 @@
+"""Searches the logs that a knarr cluster stores. `Client.search_logs` and `knarr logs` are built on it."""
+
+from __future__ import annotations
+
+import base64
+import json
+import time
+from collections.abc import AsyncGenerator, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Final
+from urllib.parse import quote, urlencode
+
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Resource
+from knarr.kits.duration import seconds
+from knarr.kits.log_query import SEARCH_PATH, LogQuery, parse_time
+
+Moment = str | float | timedelta | datetime
+"""A time ago ("2h", seconds, a timedelta), or a point in time (RFC 3339, a datetime with a time zone)."""
+
+_WORKLOADS: Final = ("CronJob", "DaemonSet", "Deployment", "Job", "ReplicaSet", "ReplicationController", "StatefulSet")
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+_NANOSECONDS_MAX: Final = (1 << 63) - 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogLine:
+    """One line, without its newline.
+
+    timestamp: RFC 3339 with nanoseconds. data: the exact bytes; message: their text, with U+FFFD for invalid UTF-8.
+    attempt: the container's restart count. workload, owners: `Kind/name`. component: only in knarr's own logs, which
+    have no pod. truncated: the line was too long, and its end is missing.
+    """
+
+    timestamp: str
+    message: str
+    data: bytes
+    node: str = ""
+    namespace: str = ""
+    pod: str = ""
+    uid: str = ""
+    container: str = ""
+    attempt: int = 0
+    image: str = ""
+    workload: str = ""
+    owners: tuple[str, ...] = ()
+    labels: Mapping[str, str] = field(default_factory=dict)
+    component: str = ""
+    stream: str = ""
+    truncated: bool = False
+
+    @property
+    def time(self) -> datetime:
+        return datetime.fromisoformat(self.timestamp)
+
+    @staticmethod
+    def decode(encoded: bytes) -> LogLine:
+        """Raises ApiError for an invalid record."""
+        try:
+            record = json.loads(encoded)
+            message, exact = record["message"], record.get("messageBase64")
+            return LogLine(
+                timestamp=record["time"],
+                message=message,
+                data=message.encode() if exact is None else base64.b64decode(exact),
+                owners=tuple(record.get("owners", ())),
+                **{name: value for name, value in record.items() if name in _COPIED},
+            )
+        except (ValueError, KeyError, TypeError):
+            raise ApiError(0, "", f"the log search returned an invalid record: {encoded[:100]!r}") from None
+
+
+_COPIED: Final = frozenset(LogLine.__slots__) - {"timestamp", "message", "data", "owners"}
+
+
+class LogNotice(UserWarning):
+    """Something to know about a result, usually that lines are missing. lines: how many; 0 if that is unknown."""
+
+    def __init__(self, reason: str, message: str, node: str = "", lines: int = 0) -> None:
+        super().__init__(reason, message, node, lines)
+        self.reason, self.message, self.node, self.lines = reason, message, node, lines
+
+    def __str__(self) -> str:
+        where = f"node {self.node}: " if self.node else ""
+        return where + self.message + (f" (lines: {self.lines})" if self.lines else "")
+
+
+class PartialResult(Exception):
+    """Raised after the last line if a part of the logs could not be searched. nodes: those that did not respond."""
+
+    def __init__(self, nodes: tuple[str, ...] = ()) -> None:
+        super().__init__(nodes)
+        self.nodes = nodes
+
+    def __str__(self) -> str:
+        return "the result is partial" + (f"; unavailable nodes: {', '.join(self.nodes)}" if self.nodes else "")
+
+
+def nanoseconds(name: str, moment: Moment | None) -> int | None:
+    """Since 1970. name: of the argument. Raises InputError."""
+    if moment is None:
+        return None
+    try:
+        return min(max(_nanoseconds(moment), 0), _NANOSECONDS_MAX)
+    except (ValueError, TypeError, OverflowError):
+        expected = "a time ago such as 2h, or a time with its zone such as 2026-01-31T10:00:00Z"
+        raise InputError(f"{name} must be {expected}, not {moment!r}") from None
+
+
+def _nanoseconds(moment: Moment) -> int:
+    if isinstance(moment, datetime):
+        return (moment - _EPOCH) // timedelta(microseconds=1) * 1000
+    if isinstance(moment, str):
+        if ":" in moment:
+            return parse_time(moment)
+        moment = seconds(moment)
+    ago = moment.total_seconds() if isinstance(moment, timedelta) else moment
+    if ago < 0:
+        raise ValueError("negative")
+    return time.time_ns() - int(ago * 1e9)
+
+
+def pod_or_workload(resource: Resource, name: str) -> tuple[str, str]:
+    """These two fields of a query for an object, which need not exist any more. Raises InputError."""
+    if not name:
+        raise InputError(f"the name of the {resource.kind} is missing")
+    if (resource.group, resource.kind) == ("", "Pod"):
+        return name, ""
+    built_in = "." not in resource.group or resource.group.endswith(".k8s.io")
+    if built_in and resource.kind not in _WORKLOADS:
+        raise InputError(f"{resource.plural} own no pods: name a pod or a workload, or select pods by their labels")
+    return "", f"{resource.kind}/{name}"
+
+
+async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes] | LogNotice, None]:
+    """Yields lists of encoded lines, and notices. Raises InputError, ApiError, and PartialResult at the end."""
+    try:
+        LogQuery.parse(query.params())
+        path = f"{SEARCH_PATH}?{urlencode(query.params(), quote_via=quote)}"
+    except ValueError as error:
+        raise InputError(str(error)) from None
+    unavailable: dict[str, None] = {}
+    pieces: list[bytes] = []
+    started = False
+    try:
+        async for chunk in http.stream(path, accept="*/*"):
+            started = True
+            pieces.append(chunk)
+            if b"\n" not in chunk:
+                continue
+            *records, rest = b"".join(pieces).split(b"\n")
+            pieces = [rest]
+            lines: list[bytes] = []
+            for encoded in filter(None, records):
+                if encoded.startswith(b'{"time":'):
+                    lines.append(encoded)
+                    continue
+                if lines:
+                    yield lines
+                    lines = []
+                match _control_record(encoded):
+                    case {"end": True, "partial": True}:
+                        raise PartialResult(tuple(unavailable))
+                    case {"end": True}:
+                        return
+                    case {"notice": {"reason": reason, "message": message} as notice}:
+                        if reason == "NodeUnavailable":
+                            unavailable[notice["node"]] = None
+                        yield LogNotice(reason, message, notice.get("node", ""), notice.get("lines", 0))
+            if lines:
+                yield lines
+    except (NotFound, Forbidden) as error:
+        if error.details.get("kind"):
+            raise
+        raise _unsupported() from None  # the error is about the path itself
+    except ConnectionFailed:
+        if not started:
+            raise
+    raise ConnectionFailed("the log search was cut off, so its result is partial")
+
+
+def _control_record(encoded: bytes) -> object:
+    try:
+        return json.loads(encoded)
+    except ValueError:
+        raise _unsupported() from None
+
+
+def _unsupported() -> NotFound:
+    return NotFound(404, "NotFound", "this server cannot search logs: it is not knarr, or an older release")

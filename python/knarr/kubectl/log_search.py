@@ -1,0 +1,153 @@
+"""The forms of `logs` that kubectl lacks. They search the logs that a knarr cluster stores."""
+
+from __future__ import annotations
+
+import re
+import sys
+from typing import Final
+
+from knarr.client.log_search import LogLine, LogNotice, PartialResult, nanoseconds, pod_or_workload, search
+from knarr.client.wire import each
+from knarr.kits.log_query import LogQuery
+from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.remote.streams import put
+from knarr.kubectl.session import Session
+
+#: Each of them turns the command into a search.
+SEARCH_FLAGS: Final = (
+    Flag("history", "Search the stored logs, also of pods that no longer exist.", default=False),
+    Flag("grep", "Search for lines that match this regular expression (RE2)."),
+    Flag("where", "Search for JSON lines with KEY=VALUE or KEY!=VALUE; may be repeated.", default=()),
+    Flag("all-namespaces", "Search all namespaces.", default=False, short="A"),
+    Flag("until", "Search for lines before this time: 5m ago, or 2026-01-31T10:00:00Z."),
+    Flag("limit", "Search, and stop after this many lines.", default=0),
+    Flag("output", "Search, and print each line with its metadata: json.", short="o"),
+    Flag("node", "Search only this node."),
+    Flag("system", "Search knarr's own logs instead of those of containers.", default=False),
+    Flag("component", "With --system: supervisor, server, controllers, agent or containerd."),
+)
+_KUBECTL_ONLY: Final = (
+    "all-containers",
+    "all-pods",
+    "ignore-errors",
+    "insecure-skip-tls-verify-backend",
+    "limit-bytes",
+    "max-log-requests",
+    "pod-running-timeout",
+    "previous",
+)
+_CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # all but the tab
+
+
+def is_search(flags: Flags) -> bool:
+    return any(flags.is_given(flag.name) and getattr(flags, flag.name) is not False for flag in SEARCH_FLAGS)
+
+
+def run_search(session: Session, line: Line) -> None:
+    _check(line)
+    printer = _Printer(session, terminal=sys.stdout.isatty())
+    try:
+        for item in each(search(session.http, _query(session, line))):
+            if isinstance(item, LogNotice):
+                session.warn(escape(f"Warning: {item}"))
+            else:
+                printer.print(item)
+    except PartialResult as partial:
+        raise CommandError(escape(str(partial))) from None
+    except KeyboardInterrupt:
+        raise Exit(1) from None  # like kubectl logs
+    if not printer.has_printed:
+        session.warn("No lines found.")
+
+
+def _check(line: Line) -> None:
+    flags, words = line.flags, line.words
+    if name := next((name for name in _KUBECTL_ONLY if flags.is_given(name)), None):
+        raise CommandError(f"--{name} cannot be used in a search")
+    if len(words) > 2:
+        raise CommandError("a search takes at most one POD or TYPE/NAME, and a container")
+    if flags.is_given("container") and len(words) == 2:
+        raise CommandError("only one of -c or an inline [CONTAINER] arg is allowed")
+    if flags.is_given("output") and flags.output != "json":
+        raise CommandError(f"--output must be json, not {flags.output!r}")
+    if flags.output and (flags.prefix or flags.timestamps):
+        raise CommandError("--prefix and --timestamps cannot be used with --output json, which always has both")
+    if flags.system and (words or flags.namespace or flags.all_namespaces or flags.selector or flags.container):
+        raise CommandError("--system cannot be used with a namespace, pod, container or selector")
+    if flags.component and not flags.system:
+        raise CommandError("--component needs --system")
+    if flags.since and flags.since_time:
+        raise CommandError("--since and --since-time cannot be used together")
+    if flags.follow and flags.until:
+        raise CommandError("--until cannot be used with --follow")
+    if flags.since < 0:
+        raise CommandError("--since must be greater than 0")
+    if flags.tail < -1:
+        raise CommandError("--tail must be greater than or equal to -1")
+    if flags.is_given("limit") and flags.limit < 1:
+        raise CommandError("--limit must be greater than 0")
+
+
+def _query(session: Session, line: Line) -> LogQuery:
+    flags, words = line.flags, line.words
+    since = nanoseconds("--since-time", flags.since_time or flags.since or None)
+    until = nanoseconds("--until", flags.until if flags.is_given("until") else None)
+    pod = workload = ""
+    if words:
+        kind, slash, name = words[0].rpartition("/")
+        pod, workload = pod_or_workload(session.kind(kind if slash else "pods").resource, name)
+    return LogQuery(
+        namespace="" if flags.all_namespaces or flags.system else session.namespace,
+        pod=pod,
+        workload=workload,
+        container=words[1] if len(words) == 2 else flags.container,
+        label_selector=flags.selector,
+        node=flags.node,
+        system=flags.system,
+        component=flags.component,
+        grep=flags.grep,
+        where=flags.where,
+        since=since,
+        until=until,
+        tail=None if flags.tail == -1 else flags.tail,
+        limit=flags.limit or None,
+        follow=flags.follow,
+    )
+
+
+def escape(text: str) -> str:
+    """For a terminal, which would obey the control characters in it."""
+    return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
+
+
+class _Printer:
+    def __init__(self, session: Session, *, terminal: bool) -> None:
+        flags = session.flags
+        self._warn, self._terminal = session.warn, terminal
+        self._format = self._json if flags.output else self._text
+        self._prefix, self._timestamps, self._namespaces = flags.prefix, flags.timestamps, flags.all_namespaces
+        self.has_printed = False
+
+    def print(self, records: list[bytes]) -> None:
+        put(b"\n".join([*map(self._format, records), b""]))
+        self.has_printed = True
+
+    def _json(self, record: bytes) -> bytes:
+        if not self._terminal:
+            return record
+        return _CONTROL.sub(lambda found: f"\\u{ord(found[0]):04x}", record.decode(errors="replace")).encode()
+
+    def _text(self, record: bytes) -> bytes:
+        line = LogLine.decode(record)
+        if line.truncated:
+            self._warn(escape(f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut"))
+        head = f"[{self._source(line)}] " if self._prefix else ""
+        head += f"{line.timestamp} " if self._timestamps else ""
+        text = head.encode(errors="backslashreplace") + line.data
+        return escape(text.decode(errors="backslashreplace")).encode() if self._terminal else text
+
+    def _source(self, line: LogLine) -> str:
+        if line.component:
+            return f"node/{line.node}/{line.component}"
+        return (f"{line.namespace}/" if self._namespaces else "") + f"pod/{line.pod}/{line.container}"

@@ -1,0 +1,93 @@
+"""`Client.search_logs`."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
+from contextlib import aclosing
+from typing import Any
+
+from knarr.client.errors import InputError
+from knarr.client.http import HttpClient
+from knarr.client.log_search import LogLine, LogNotice, Moment, nanoseconds, pod_or_workload, search
+from knarr.kits.log_query import LogQuery
+from knarr.sdk.kinds import ALL, Kinds, selector
+
+
+class LogSearch:
+    """The part of `Client` that only a knarr cluster serves."""
+
+    namespace: str
+    _http: HttpClient
+    _kinds: Kinds
+
+    async def search_logs(
+        self,
+        target: Any = None,
+        *,
+        namespace: str | None = None,
+        container: str = "",
+        labels: str | Mapping[str, Any] | None = None,
+        grep: str = "",
+        where: str | Iterable[str] | Mapping[str, str | int | bool] = (),
+        since: Moment | None = None,
+        until: Moment | None = None,
+        tail: int | None = None,
+        limit: int | None = None,
+        follow: bool = False,
+        node: str = "",
+        system: bool = False,
+        component: str = "",
+        on_notice: Callable[[LogNotice], object] | None = None,
+    ) -> AsyncGenerator[LogLine, None]:
+        """Yields stored log lines in the order of time, also of pods that no longer exist.
+
+        target: a pod or workload; None: all of the namespace. grep: an RE2 expression. where: fields of JSON lines,
+        as `level=error`, `level!=debug` or a mapping. since, until: "2h" (ago), seconds, a timedelta, an RFC 3339 time
+        or a datetime. system: knarr's own logs. on_notice: is told about missing lines; by default, they cause a
+        warning. Raises PartialResult after the last line if a node did not respond.
+        """
+        pod = workload = ""
+        if target is not None:
+            found = await self._kinds.target(target, "", None if namespace == ALL else namespace, "pod")
+            pod, workload = pod_or_workload(found.resource, found.name)
+            namespace = namespace or found.namespace or ALL
+        if system and namespace is not None:
+            raise InputError("knarr's own logs have no namespace, pod or workload")
+        query = LogQuery(
+            namespace="" if system or namespace == ALL else namespace or self.namespace,
+            pod=pod,
+            workload=workload,
+            container=container,
+            label_selector=selector(labels),
+            node=node,
+            system=system,
+            component=component,
+            grep=grep,
+            where=_conditions(where),
+            since=nanoseconds("since", since),
+            until=nanoseconds("until", until),
+            tail=tail,
+            limit=limit,
+            follow=follow,
+        )
+        async with aclosing(search(self._http, query)) as items:
+            async for item in items:
+                if isinstance(item, LogNotice):
+                    (on_notice or _warn)(item)
+                else:
+                    for record in item:
+                        yield LogLine.decode(record)
+
+
+def _conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> tuple[str, ...]:
+    if isinstance(where, Mapping):
+        return tuple(
+            f"{key}={str(value).lower() if isinstance(value, bool) else value}" for key, value in where.items()
+        )
+    return (where,) if isinstance(where, str) else tuple(where)
+
+
+def _warn(notice: LogNotice) -> None:
+    # Without a registry, Python shows it again in the next search.
+    warnings.warn_explicit(notice, LogNotice, __file__, 0)
