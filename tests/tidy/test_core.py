@@ -14,6 +14,8 @@ PACKAGE = ROOT / "python" / "knarr"
 # the modules that may use the core; all others go through them
 IMPORTERS = {
     "agent/containerd.py": "the program of a sandbox, which the core carries",
+    "agent/log_store/collector.py": "the log store",
+    "agent/log_store/search.py": "its searches",
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
     "agent/serve.py": "the node's HTTPS server",
     "apiserver/server.py": "the composition of the server",
@@ -28,6 +30,7 @@ IMPORTERS = {
     "codec.py": "the codecs, for everybody",
     "controllers/_cronjob/schedule.py": "the reader of cron schedules",
     "controllers/runtime": "views",
+    "kits/log_query.py": "the check of a log search",
     "load": "nodes, requests and watches of a load test",
     "network/dns.py": "the name server",
     "pods.py": "what a pod asks for, for controllers and the agent",

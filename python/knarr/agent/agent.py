@@ -31,6 +31,8 @@ from .events import NodeRecorder
 from .housekeeping import Housekeeper
 from .images import Images
 from .listening import listening
+from .log_store.collector import LogCollector
+from .log_store.search import LogSearches
 from .logs import rotate
 from .machine import check_reserved, unreserved
 from .node import NODES, STATUS_TASK, NodeStatus
@@ -92,6 +94,8 @@ class Agent:
         self._clients = [self._client, self._watch_client]
         self._containerd: Containerd | None = None
         self._registries = Registries.of(config)
+        self.logs = LogCollector(config)
+        self._searches = LogSearches(self.logs, config.node_name)
         self.workers: dict[str, PodWorker] = {}
         self._found: dict[str, tuple[list[Sandbox], list[Container]]] = {}
         self._ending: set[str] = set()
@@ -123,6 +127,7 @@ class Agent:
         # The runtime takes its time to start; the pod network is there when it looks.
         self._registering = self._supervise("registration", self._register)
         self.runtime = self.node.runtime = await self._start_runtime()
+        await self.logs.open()
         info = await self.runtime.info()
         host = Host((config.node_ip,), info.name)
         self.objects = Objects(lambda: HttpClient(self._connection, user_agent=USER_AGENT), self._object_changed)
@@ -149,6 +154,7 @@ class Agent:
             hindrance=self._hindrance,
             running_pods=lambda: [worker.pod for worker in self.workers.values() if worker.is_running()],
             volumes_dir=config.volumes_dir.resolve(),
+            logs=self.logs,
             mounts=real,
         )
         self.keeper = Housekeeper(
@@ -176,6 +182,7 @@ class Agent:
             self._counters,
             config.volumes_dir,
         )
+        self.handlers.search_logs = self._searches.search
         self.handlers.cgroups = self._shared.cgroups
         self.handlers.read_node = lambda: self._client.get(NODES, config.node_name)
         self._api = NodeApi(config, self.handlers, Access(self._client, config.node_name))
@@ -188,6 +195,8 @@ class Agent:
     async def __aexit__(self, *_: object) -> None:
         await self._api.close()
         await self._tasks.close()
+        self._searches.close()
+        await self.logs.close()
         await self.objects.close()
         await self.runtime.close()
         for client in self._clients:
@@ -202,6 +211,8 @@ class Agent:
         supervise = self._supervise
         if self._containerd is not None:
             supervise("containerd", self._containerd.supervise, critical=False)  # the runtime's status decides Ready
+        if self.logs.is_enabled:
+            supervise("log-store", self.logs.run, critical=False)
         supervise("service-watch", self._service_informer.run)
         await self._wait_for("the API server to register the node", self._registering)
         await self._wait_for("the API server to accept the node's status", self.node.begin())
@@ -403,6 +414,7 @@ class Agent:
             "process_start_time_seconds": self._started,
             "process_cpu_seconds_total": time.process_time(),
             "knarr_agent_events_dropped_total": self.recorder.dropped,
+            **self.logs.metrics(),
         }
 
     # Pods
@@ -490,10 +502,10 @@ class Agent:
         for uid, (sandboxes, _) in self._found.items():
             self._orphan(uid, sandboxes)
         self._found = {uid: found for uid, found in self._found.items() if uid in self._unadmitted}
-        for folder in self.config.pods_dir.iterdir():
-            known = any(folder.name in each for each in (self.workers, self._ending, self._unadmitted))
+        for uid in {*(folder.name for folder in self.config.pods_dir.iterdir()), *self.logs.pod_directories()}:
+            known = any(uid in each for each in (self.workers, self._ending, self._unadmitted))
             if not known and not self.node.shutting_down:  # during a shutdown, pods get no worker
-                await self._remove_folder(folder.name)
+                await self._remove_folder(uid)
 
     def _orphan(self, uid: str, sandboxes: list[Sandbox]) -> None:
         if uid in self._unadmitted or self.node.shutting_down:
@@ -505,7 +517,7 @@ class Agent:
 
     async def _end_orphan(self, uid: str, sandboxes: list[Sandbox]) -> None:
         try:
-            await end_sandboxes(self.runtime, sandboxes)
+            await end_sandboxes(self.runtime, sandboxes, partial(self.logs.finish_pod, uid))
             await self._remove_folder(uid)
         except RuntimeCallError as error:
             log.warning("could not remove an orphaned pod: uid=%s error=%s", uid, error)
@@ -513,6 +525,7 @@ class Agent:
             self._ending.discard(uid)
 
     async def _remove_folder(self, uid: str) -> None:
+        await self.logs.remove_pod(uid)
         try:
             await in_disk_thread(partial(teardown, self.config.pods_dir / uid, self._shared.mounts))
             if self._cgroups is not None:
@@ -546,9 +559,12 @@ class Agent:
         if path.is_symlink():  # the runtime keeps the log elsewhere, and rotates it
             return
         try:
-            if path.stat().st_size < self.config.log_max_bytes:
-                return
-            await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())
+            # If it is missing, an agent has died between these two steps.
+            if path.exists():
+                if path.stat().st_size < self.config.log_max_bytes:
+                    return
+                await self.logs.flush(path)
+                await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())
             await self.runtime.reopen_log(container.id)
         except (OSError, RuntimeCallError) as error:
             log.warning("could not rotate a log: path=%s error=%s", path, error)

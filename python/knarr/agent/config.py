@@ -39,7 +39,7 @@ class AgentConfig:
     pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
     proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
     dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
-    logs: None runs no log store.
+    logs: None runs no log store. own_logs: the files of knarr's processes that it collects too, by their names.
     """
 
     kubeconfig: Path
@@ -78,6 +78,7 @@ class AgentConfig:
     dns_address: str = ""
     api_address: str = ""
     logs: LogSettings | None = None
+    own_logs: Mapping[str, Path] = field(default_factory=dict)
 
     @property
     def real(self) -> bool:
@@ -110,6 +111,11 @@ class AgentConfig:
     def logs_dir(self) -> Path:
         """CRI logs: NAMESPACE_NAME_UID/CONTAINER/ATTEMPT.log."""
         return self.data_dir / "agent" / "logs"
+
+    @property
+    def log_store_dir(self) -> Path:
+        """The collected logs, which outlive their pods."""
+        return self.data_dir / "agent" / "log-store"
 
 
 def instance_id(config: AgentConfig) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -66,10 +65,6 @@ class ContainerStarter:
             return
         log_dir(facts, pod).mkdir(parents=True, exist_ok=True)
         pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
-
-    def remove_logs(self, pod: Mapping[str, Any], facts: NodeFacts) -> None:
-        with suppress(OSError):
-            tree.remove(log_dir(facts, pod))
 
     async def start(
         self,

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import shutil
+from collections.abc import Awaitable, Callable
+from functools import partial
 
 from knarr.kits import tree
 
@@ -12,6 +14,7 @@ from . import hostpaths, leftovers, mounts, registries
 from .cgroups import Cgroups
 from .config import AgentConfig, instance_id
 from .containerd import Containerd
+from .log_store.collector import collect_last_lines
 from .podspec import AGENT
 from .runtime import Runtime, RuntimeCallError, Sandbox
 
@@ -46,7 +49,7 @@ async def _sandboxes(config: AgentConfig) -> None:
     runtime = CriRuntime(config.cri_endpoint or (own.endpoint if own is not None else ""))
     try:
         sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
-        await end_sandboxes(runtime, sandboxes)
+        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
         if own is not None:
             for sandbox in sandboxes:
                 own.remove_shim_socket(sandbox.id)
@@ -65,15 +68,18 @@ async def _docker(config: AgentConfig) -> None:
     await answering(config.docker_endpoint)
     runtime = runtime_of(config)
     try:
-        await end_sandboxes(runtime, list(await runtime.sandboxes({AGENT: instance_id(config)})))
+        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
+        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
     finally:
         await runtime.close()
     await asyncio.to_thread(registries.remove_docker_certificates)
 
 
-async def end_sandboxes(runtime: Runtime, sandboxes: list[Sandbox]) -> None:
-    """Containers get SIGTERM and two seconds, then everything is removed. Raises RuntimeCallError if something could
-    not be removed."""
+async def end_sandboxes(
+    runtime: Runtime, sandboxes: list[Sandbox], collect_logs: Callable[[], Awaitable[None]]
+) -> None:
+    """Containers get SIGTERM and two seconds, then their logs are collected and everything is removed. Raises
+    RuntimeCallError if something could not be removed."""
     limit = asyncio.Semaphore(PARALLEL)
 
     async def stop(container_id: str) -> None:
@@ -88,6 +94,7 @@ async def end_sandboxes(runtime: Runtime, sandboxes: list[Sandbox]) -> None:
     ids = {s.id for s in sandboxes}
     containers = [c for c in await runtime.containers() if c.sandbox_id in ids]
     await asyncio.gather(*(stop(c.id) for c in containers))
+    await collect_logs()
     results = await asyncio.gather(*(remove(s.id) for s in sandboxes), return_exceptions=True)
     failed = [r for r in results if isinstance(r, BaseException)]
     for error in failed:

@@ -301,8 +301,10 @@ class PodActions:
                 self.containers.pop(container_id, None)
 
     async def _remove_sandbox(self, sandbox_id: str) -> None:
+        members = [c for c in self.containers.values() if c.sandbox_id == sandbox_id]
         try:
-            await self._shared.runtime.remove_sandbox(sandbox_id)
+            async with self._shared.logs.removing(self.pod, members):
+                await self._shared.runtime.remove_sandbox(sandbox_id)
         except RuntimeCallError as error:
             log.warning("could not remove a sandbox: id=%s error=%s", sandbox_id, error)
             await asyncio.sleep(2.0)
@@ -311,8 +313,10 @@ class PodActions:
         self._stopped_sandboxes.discard(sandbox_id)
 
     async def _remove_container(self, container_id: str) -> None:
+        known = [c for c in self.containers.values() if c.id == container_id]
         try:
-            await self._shared.runtime.remove_container(container_id)
+            async with self._shared.logs.removing(self.pod, known):
+                await self._shared.runtime.remove_container(container_id)
         except RuntimeCallError as error:
             log.warning("could not remove a container: id=%s error=%s", container_id, error)
             await asyncio.sleep(2.0)
@@ -342,6 +346,7 @@ class PodActions:
             if shared.secure_pod is not None:
                 await shared.secure_pod(self.uid)
             await self._stop_unknown(name)
+            await shared.logs.expect(self.pod, name, attempt)
             container = await self._starter.start(
                 self.pod,
                 spec,
@@ -499,8 +504,7 @@ class PodActions:
             await self._reporter.delete()
         for sandbox_id in list(self.sandboxes):
             await self._remove_sandbox(sandbox_id)
-        if self._shared.facts().real:
-            await in_disk_thread(partial(self._starter.remove_logs, self.pod, self._shared.facts()))
+        await self._shared.logs.remove_pod(self.uid)
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
         self._shared.images.forget(self.uid)

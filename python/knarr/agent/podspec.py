@@ -93,8 +93,12 @@ def pod_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
 
 
 def log_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    return node.logs_dir / log_dir_name(pod)
+
+
+def log_dir_name(pod: Mapping[str, Any]) -> str:
     metadata = pod["metadata"]
-    return node.logs_dir / f"{metadata['namespace']}_{metadata['name']}_{metadata['uid']}"
+    return f"{metadata['namespace']}_{metadata['name']}_{metadata['uid']}"
 
 
 def hosts_path(node: NodeFacts, pod: Mapping[str, Any]) -> Path:

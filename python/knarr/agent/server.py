@@ -6,6 +6,7 @@ sockets or TLS.
 | /healthz, /pods, /stats/summary | Whole |
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes | Whole, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
+| /logSearch | Chunks: lines of the log store, as JSON |
 | /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
@@ -25,12 +26,14 @@ from typing import Any, Protocol
 
 from knarr.client import ApiError
 from knarr.kits import tree
+from knarr.kits.log_query import LogQuery
 
 from . import figures
 from .access import segments
 from .cgroups import Cgroups
 from .containers import log_path
 from .figures import NodeUsage, PodUsage
+from .log_store.search import CONTENT_TYPE, TooManySearches
 from .logs import LogOptions, read
 from .node import Machine
 from .podspec import NodeFacts, cgroup, every_container
@@ -99,6 +102,7 @@ class Handlers:
         self.cgroups: Cgroups | None = None
         self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
+        self.search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None
 
     async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
         """Never raises for what a client sent."""
@@ -112,6 +116,8 @@ class Handlers:
             return _text(404, str(error.args[0] if error.args else error))
         except ValueError as error:
             return _text(400, str(error))
+        except TooManySearches as error:
+            return _text(429, str(error))
         except RuntimeCallError as error:
             return _text(404 if error.not_found else 500, str(error))
 
@@ -137,6 +143,9 @@ class Handlers:
                 return _json(figures.summary(self._node(pods), pods))
             case ["containerLogs", namespace, pod, container]:
                 return self._logs(self._pod(namespace, pod), container, query)
+            case ["logSearch"] if self.search_logs is not None:
+                params = [(name, value) for name, values in query.items() for value in values]
+                return Chunks(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
             case ["volumes", name, "remove"] if method == "POST":
                 return await self._remove_volume(name)
             case ["images", digest] if self.export is not None:

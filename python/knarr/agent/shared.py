@@ -13,6 +13,7 @@ from knarr.client.protocol import Client
 from .cgroups import Cgroups
 from .events import NodeRecorder
 from .images import Images
+from .log_store.collector import LogCollector
 from .objects import Objects, Tokens
 from .pleg import Worker
 from .podspec import NodeFacts
@@ -41,6 +42,7 @@ class Shared:
     look: Callable[[Worker, str], Coroutine[Any, Any, None]]
     hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
     volumes_dir: Path
+    logs: LogCollector
     mounts: bool = True
     clock: Callable[[], float] = time.time
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None

@@ -169,6 +169,7 @@ class PodWorker(PodActions):
 
     def _sync(self, now: float) -> float:
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
+        self._shared.logs.observe(self.pod, self.containers.values())
         if self._unread_messages():
             # A container's end is reported once, and the cleanup removes its files.
             self._once("messages", "", self._read_messages)

@@ -6,7 +6,10 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from knarr._core import LogFilter
 
 SEARCH_PATH = "/knarr/v1/logs"
 
@@ -84,7 +87,7 @@ class LogQuery:
         return query
 
     def check(self) -> None:
-        """Raises ValueError for fields that contradict each other."""
+        """Raises ValueError for a wrong pattern or selector, and for fields that contradict each other."""
         if self.system and (self.namespace or self.pod or self.container or self.label_selector or self.workload):
             raise ValueError("knarr's own logs have no namespace, pod, container, labels or workload")
         if self.component and not self.system:
@@ -93,6 +96,12 @@ class LogQuery:
             raise ValueError("until cannot be combined with follow")
         if self.since is not None and self.until is not None and self.since > self.until:
             raise ValueError("since is later than until")
+        self.compile()
+
+    def compile(self) -> LogFilter:
+        from knarr._core import LogFilter
+
+        return LogFilter(self)
 
     def params(self) -> list[tuple[str, str]]:
         """The query of a URL."""

@@ -13,6 +13,7 @@ mod dns;
 mod forwarder;
 mod gateway;
 mod hollow;
+mod logs;
 mod machinery;
 mod nodeserver;
 mod ownership;
@@ -45,6 +46,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     forwarder::register(m)?;
     gateway::register(m)?;
     hollow::register(m)?;
+    logs::register(m)?;
     machinery::register(m)?;
     nodeserver::register(m)?;
     ownership::register(m)?;

@@ -53,6 +53,8 @@ def for_cluster(config: Config) -> None:
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
         logs=log_config.log_settings(config),
+        own_logs={role: paths.log(role) for role in ("supervisor", "server", "controllers", "agent")}
+        | {"containerd": paths.agent / "containerd" / "containerd.log"},
     )
     forwarder = masters.forward(config)
 

@@ -185,6 +185,9 @@ class DockerRuntime:
 
     async def container(self, container_id: str) -> Container:
         found = await self._inspect(container_id)
+        path = convert.facts_of(found["Config"]["Labels"]).get("log")
+        if path and found["LogPath"]:  # an agent may have died before it made the link
+            await asyncio.to_thread(_link_if_missing, Path(path), found["LogPath"])
         return convert.container(found, await self._reference(found["Image"]))
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
@@ -498,7 +501,13 @@ def _link(path: Path, target: str) -> None:
     """Put a container's log where the logs of pods are."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
-    path.symlink_to(target)
+    with contextlib.suppress(FileExistsError):  # `container` has just made it
+        path.symlink_to(target)
+
+
+def _link_if_missing(path: Path, target: str) -> None:
+    with contextlib.suppress(OSError):
+        path.symlink_to(target)
 
 
 def _write_resolv_conf(path: Path, spec: SandboxSpec) -> None:

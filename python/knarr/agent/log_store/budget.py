@@ -1,0 +1,20 @@
+"""How much of the disk the log store may use without causing disk pressure. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ..pressure import Seen, needed
+
+_SIGNALS = ("nodefs.available", "imagefs.available")
+MARGIN_BYTES_MAX = 1 << 30
+"""The store keeps this far from the eviction thresholds, or 2 % of a small disk: others write between two checks."""
+FLOOR_BYTES_MAX = 16 << 20
+"""So much, or 0.1 % of a small disk, stays even under pressure, because the latest lines may explain it."""
+
+
+def budget(max_bytes: int, used_bytes: int, disk: Seen, thresholds: Mapping[str, str]) -> int:
+    """used_bytes: by the store now. thresholds: those of eviction."""
+    threshold = max((needed(thresholds[each], disk.capacity) for each in _SIGNALS if each in thresholds), default=0)
+    spare = disk.available - threshold - min(MARGIN_BYTES_MAX, disk.capacity // 50)
+    return min(max_bytes, max(used_bytes + spare, min(FLOOR_BYTES_MAX, disk.capacity // 1000)))

@@ -1,0 +1,63 @@
+"""What is stored with the lines of a container. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+
+from ..podspec import every_container
+
+_SCHEDULED_JOB = re.compile(r"(.+)-([0-9]{8,9})")
+_LATE_MINUTES_MAX = 366 * 24 * 60
+
+
+@dataclass(frozen=True, kw_only=True)
+class LogSource:
+    """One run of a container or, with `component`, one of knarr's own processes."""
+
+    namespace: str = ""
+    pod: str = ""
+    uid: str = ""
+    container: str = ""
+    attempt: int = 0
+    image: str = ""
+    owners: tuple[str, ...] = ()
+    labels: dict[str, str] = field(default_factory=dict)
+    component: str = ""
+
+
+def container_source(pod: Mapping[str, Any], name: str, attempt: int) -> LogSource:
+    metadata = pod["metadata"]
+    return LogSource(
+        namespace=metadata["namespace"],
+        pod=metadata["name"],
+        uid=metadata["uid"],
+        container=name,
+        attempt=attempt,
+        image=next((each.get("image", "") for each in every_container(pod) if each["name"] == name), ""),
+        owners=owners(metadata),
+        labels=dict(metadata.get("labels") or {}),
+    )
+
+
+def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:
+    """Kind/name of a pod's controller, and of that one's Deployment or CronJob.
+
+    A node may read neither, so they follow from the names that their controllers give: a ReplicaSet's ends with the
+    hash of the template, a Job's with its scheduled time in minutes since 1970.
+    """
+    owner = next((each for each in metadata.get("ownerReferences") or () if each.get("controller")), None)
+    if owner is None:
+        return ()
+    kind, name = owner["kind"], owner["name"]
+    template_hash = (metadata.get("labels") or {}).get("pod-template-hash")
+    if kind == "ReplicaSet" and template_hash and name.endswith(f"-{template_hash}"):
+        return f"{kind}/{name}", f"Deployment/{name.removesuffix(f'-{template_hash}')}"
+    if kind == "Job" and (scheduled := _SCHEDULED_JOB.fullmatch(name)) and metadata.get("creationTimestamp"):
+        created = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() / 60
+        if abs(created - int(scheduled[2])) <= _LATE_MINUTES_MAX:
+            return f"{kind}/{name}", f"CronJob/{scheduled[1]}"
+    return (f"{kind}/{name}",)

@@ -1,0 +1,291 @@
+//! Moves lines from the files of runtimes into segments, and removes old segments. Only this writes to the store.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::block::{Batch, Encoder};
+use crate::catalog::Catalog;
+use crate::files::{generations, if_found};
+use crate::line::{Source, Span, now};
+use crate::losses::{Losses, Reason};
+use crate::record::Format;
+use crate::segment::{Loaded, Preamble, Segment, SegmentId};
+use crate::tail::{Chance, Cursor, Phase, Tail};
+use crate::writer::Writer;
+
+/// A segment is at most this part of the store, so that retention removes little at a time.
+const SEGMENTS_PER_STORE: u64 = 128;
+const SEGMENT_BYTES_MIN: u64 = 16 << 10;
+const SEGMENT_BYTES_MAX: u64 = 4 << 20;
+/// The lines of a segment span at most this part of the retention time.
+const SEGMENTS_PER_AGE: i64 = 8;
+
+/// A log whose files exist.
+struct Followed {
+    tail: Tail,
+    phase: Phase,
+    source: Arc<Source>,
+    format: Format,
+    /// None until the first segment could be created.
+    writer: Option<Writer>,
+}
+
+pub(crate) struct Collector {
+    followed: BTreeMap<PathBuf, Followed>,
+    output: Output,
+    buffer: Vec<u8>,
+    batch: Batch,
+}
+
+/// The part of the collector that all logs share.
+struct Output {
+    directory: PathBuf,
+    node: String,
+    catalog: Arc<Mutex<Catalog>>,
+    encoder: Encoder,
+    max_bytes: u64,
+    max_age: i64,
+    last_log: u64,
+}
+
+impl Collector {
+    /// Loads the catalog, and continues every log whose files still exist.
+    pub fn open(directory: &Path, node: &str, max_age: i64, catalog: Arc<Mutex<Catalog>>) -> io::Result<Collector> {
+        let mut ids = Vec::new();
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "tmp") {
+                fs::remove_file(&path)?;
+            }
+            ids.extend(path.file_name().and_then(|name| SegmentId::parse(name.to_str()?)));
+        }
+        ids.sort();
+        catalog.lock().losses = Losses::load(directory);
+        let (directory, node, last_log) = (directory.to_owned(), node.to_owned(), ids.last().map_or(0, |id| id.log));
+        let (encoder, max_bytes) = (Encoder::new()?, u64::MAX);
+        let output = Output { directory, node, catalog, encoder, max_bytes, max_age, last_log };
+        let mut collector =
+            Collector { followed: BTreeMap::new(), output, buffer: Vec::new(), batch: Batch::default() };
+        for log in ids.chunk_by(|one, other| one.log == other.log) {
+            collector.load(log)?;
+        }
+        Ok(collector)
+    }
+
+    fn load(&mut self, ids: &[SegmentId]) -> io::Result<()> {
+        let Output { directory, node, catalog, .. } = &self.output;
+        let mut catalog = catalog.lock();
+        let (mut last, mut damaged): (Option<(Box<Preamble>, Segment, bool)>, _) = (None, false);
+        for &id in ids {
+            match Segment::load(directory, id)? {
+                Loaded::Intact { mut segment, mut preamble, cut } => {
+                    let source = Source { node: node.clone(), ..Source::clone(&segment.source) };
+                    let same = last.as_ref().map(|last| &last.0.source).filter(|known| ***known == source);
+                    segment.source = same.cloned().unwrap_or_else(|| Arc::new(source));
+                    preamble.source = segment.source.clone();
+                    catalog.put(&segment);
+                    damaged |= last.replace((preamble, segment, cut)).is_some_and(|(_, _, cut)| cut);
+                }
+                Loaded::Damaged => {
+                    fs::remove_file(id.path(directory))?;
+                    damaged = true;
+                }
+                Loaded::NewerVersion => {
+                    let path = id.path(directory);
+                    let message = format!("{} is from a newer release of knarr", path.display());
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                }
+            }
+        }
+        let source = last.as_ref().map(|(preamble, ..)| preamble.source.clone());
+        if let Some((preamble, segment, cut)) = last {
+            if generations(&preamble.path).is_ok_and(|files| files.is_empty()) && !preamble.path.exists() {
+                damaged |= cut;
+            } else {
+                // If a crash has cut the last block, its lines are read again.
+                let (path, source, format) = (preamble.path.clone(), preamble.source.clone(), preamble.format);
+                let (tail, writer) = (Tail::new(&path, format, preamble.cursor), Writer::new(*preamble, segment));
+                self.followed
+                    .insert(path, Followed { tail, phase: Phase::Running, source, format, writer: Some(writer) });
+            }
+        }
+        if damaged {
+            catalog.losses.add(source.as_ref(), Reason::Damaged, 0, Span { min: 0, max: now() });
+        }
+        Ok(())
+    }
+
+    /// An error means that the log is followed, but would not be found again after a crash.
+    pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: Phase) -> io::Result<()> {
+        let source = Arc::new(Source { node: self.output.node.clone(), ..source });
+        let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {
+            let tail = Tail::new(path, format, Cursor::default());
+            Followed { tail, phase, source: source.clone(), format, writer: None }
+        });
+        (followed.source, followed.phase) = (source, phase);
+        self.output.writer(path, followed).map(drop)
+    }
+
+    /// The paths of the logs that `which` selects.
+    pub fn paths(&self, which: impl Fn(&Path, &Source, Phase) -> bool) -> Vec<PathBuf> {
+        let selected = self.followed.iter().filter(|(path, log)| which(path, &log.source, log.phase));
+        selected.map(|(path, _)| path.clone()).collect()
+    }
+
+    /// Stores the next lines of one log. Returns whether it has more.
+    pub fn step(&mut self, path: &Path, chance: Chance) -> io::Result<bool> {
+        let Some(log) = self.followed.get_mut(path) else { return Ok(false) };
+        let before = log.tail.cursor();
+        self.batch.clear();
+        let outcome = log.tail.read(log.phase, chance, &mut self.buffer, &mut self.batch);
+        let written = if self.batch.is_empty() { Ok(()) } else { self.output.write(path, log, &self.batch) };
+        let outcome = match (outcome, &written) {
+            (_, Err(_)) if chance == Chance::More => {
+                log.tail = Tail::new(path, log.format, before);
+                return written.map(|()| false);
+            }
+            (outcome, _) => outcome?,
+        };
+        let losses = &mut self.output.catalog.lock().losses;
+        let since = if before.time == 0 { self.batch.span().min.min(now()) } else { before.time };
+        let span = Span { min: since, max: log.tail.cursor().time.max(since) };
+        losses.count(Reason::Truncated, self.batch.truncated());
+        if written.is_err() {
+            losses.add(Some(&log.source), Reason::DiskFull, self.batch.len(), span);
+        }
+        if outcome.missed {
+            losses.add(Some(&log.source), Reason::Missed, 0, span);
+        }
+        if outcome.unreadable_records > 0 {
+            losses.add(Some(&log.source), Reason::Damaged, outcome.unreadable_records, span);
+        }
+        Ok(outcome.more)
+    }
+
+    pub fn set_phase(&mut self, path: &Path, phase: Phase) {
+        if let Some(log) = self.followed.get_mut(path) {
+            log.phase = phase;
+        }
+    }
+
+    /// Makes the stored lines of a log durable.
+    pub fn seal(&mut self, path: &Path) -> io::Result<()> {
+        let writer = self.followed.get_mut(path).and_then(|log| log.writer.as_mut());
+        writer.map_or(Ok(()), |writer| self.output.seal(writer))
+    }
+
+    /// Stops following the logs below `prefix` whose files are gone.
+    pub fn forget(&mut self, prefix: &Path) {
+        self.followed.retain(|path, _| !path.starts_with(prefix) || path.exists());
+    }
+
+    pub fn set_max_bytes(&mut self, max_bytes: u64) {
+        self.output.max_bytes = max_bytes;
+    }
+
+    pub fn remove_excess(&mut self) -> io::Result<()> {
+        let excess = self.output.catalog.lock().excess(self.output.max_bytes);
+        self.remove(&excess, Reason::Retention)
+    }
+
+    /// Also removes the segments without lines that no log needs.
+    pub fn remove_expired(&mut self) -> io::Result<()> {
+        let cutoff = now().saturating_sub(self.output.max_age);
+        let writers = self.followed.values().filter_map(|log| log.writer.as_ref());
+        let needed: HashSet<_> = writers.map(|writer| (writer.segment.id.log, writer.segment.id.number)).collect();
+        let mut catalog = self.output.catalog.lock();
+        catalog.losses.recent.retain(|loss| loss.span.max >= cutoff);
+        let is_needed =
+            |segment: &Segment| segment.lines() == 0 && needed.contains(&(segment.id.log, segment.id.number));
+        let expired = catalog.segments().filter(|segment| segment.span.max < cutoff && !is_needed(segment));
+        let expired: Vec<Segment> = expired.cloned().collect();
+        drop(catalog);
+        self.remove(&expired, Reason::Expired)
+    }
+
+    fn remove(&mut self, segments: &[Segment], reason: Reason) -> io::Result<()> {
+        let Output { directory, catalog, .. } = &self.output;
+        let mut result = Ok(());
+        for segment in segments {
+            // The last segment has the cursor, without which the files would be collected again.
+            let mut writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
+            if let Some(writer) = writers.find(|writer| writer.segment.id == segment.id) {
+                if let Err(error) = writer.roll(directory) {
+                    result = Err(error);
+                    continue;
+                }
+                catalog.lock().put(&writer.segment);
+            }
+            if_found(fs::remove_file(segment.id.path(directory)))?;
+            let mut catalog = catalog.lock();
+            catalog.remove(segment.id);
+            match reason {
+                Reason::Expired => catalog.losses.count(reason, segment.lines()),
+                _ => catalog.losses.add(Some(&segment.source), reason, segment.lines(), segment.span),
+            }
+        }
+        result
+    }
+
+    pub fn save_losses(&mut self) -> io::Result<()> {
+        let losses = Some(&self.output.catalog.lock().losses).filter(|losses| losses.unsaved).cloned();
+        if let Some(losses) = losses {
+            losses.save(&self.output.directory)?;
+            self.output.catalog.lock().losses.unsaved = false;
+        }
+        Ok(())
+    }
+
+    /// Frees the buffers, which a burst has grown.
+    pub fn shrink(&mut self) {
+        (self.buffer, self.batch) = Default::default();
+    }
+}
+
+impl Output {
+    fn writer<'a>(&mut self, path: &Path, log: &'a mut Followed) -> io::Result<&'a mut Writer> {
+        let writer = match log.writer.take() {
+            Some(writer) => writer,
+            None => {
+                // The time keeps an id from being used again, after all segments with higher ones were removed.
+                self.last_log = (self.last_log + 1).max(now().unsigned_abs());
+                let (source, path, cursor) = (log.source.clone(), path.to_owned(), Cursor::default());
+                let preamble = Preamble { source, path, format: log.format, first_line: 0, cursor };
+                let segment = Segment::create(&self.directory, SegmentId { log: self.last_log, number: 0 }, &preamble)?;
+                self.catalog.lock().put(&segment);
+                Writer::new(preamble, segment)
+            }
+        };
+        Ok(log.writer.insert(writer))
+    }
+
+    fn write(&mut self, path: &Path, log: &mut Followed, batch: &Batch) -> io::Result<()> {
+        let (source, cursor) = (log.source.clone(), log.tail.cursor());
+        let writer = self.writer(path, log)?;
+        let segment = &writer.segment;
+        let max_bytes = (self.max_bytes / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        let is_old = cursor.time.saturating_sub(segment.span.min) > self.max_age / SEGMENTS_PER_AGE;
+        let is_gone = !segment.id.path(&self.directory).exists();
+        if (segment.lines() > 0 && (segment.bytes >= max_bytes || is_old)) || segment.source != source || is_gone {
+            if !is_gone {
+                self.seal(writer)?;
+            }
+            writer.preamble.source = source;
+            writer.roll(&self.directory)?;
+        }
+        let result = writer.append(&self.directory, &mut self.encoder, batch, cursor);
+        self.catalog.lock().put(&writer.segment);
+        result
+    }
+
+    fn seal(&mut self, writer: &mut Writer) -> io::Result<()> {
+        let result = writer.seal(&self.directory, &mut self.encoder);
+        self.catalog.lock().put(&writer.segment);
+        result
+    }
+}

@@ -1,0 +1,109 @@
+//! The files of one log: the current one, and those that rotation has renamed.
+//!
+//! | writer | older files |
+//! | --- | --- |
+//! | a CRI runtime | `0.log.20261123-201500`; the agent compresses them later, after they were collected |
+//! | Docker | `ID-json.log.1` is the newest; `0.log` is a symbolic link to `ID-json.log` |
+//! | knarr | `agent.log.1`, a copy; the file itself is truncated |
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use memchr::memchr;
+
+use crate::line::nanos;
+
+/// So much of the first record identifies a file. It includes the time.
+const ID_BYTES: usize = 128;
+
+pub(crate) struct LogFile {
+    pub file: File,
+    /// The checksum of its beginning, never 0. Unlike an inode, it survives a copy and is not used again.
+    pub id: u32,
+    pub len: u64,
+    pub modified: i64,
+    /// The agent has renamed it, so the runtime may still write its last records there.
+    pub renamed_while_open: bool,
+    inode: u64,
+}
+
+impl LogFile {
+    /// None if it is missing, or too short to have an id.
+    pub fn open(path: &Path) -> io::Result<Option<LogFile>> {
+        let Some(file) = if_found(File::open(path))? else { return Ok(None) };
+        let mut head = [0; ID_BYTES];
+        let read = file.read_at(&mut head, 0)?;
+        let Some(end) = memchr(b'\n', &head[..read]).or((read == ID_BYTES).then_some(read)) else { return Ok(None) };
+        let (id, metadata) = (crc32fast::hash(&head[..end]).max(1), file.metadata()?);
+        let (len, modified, inode) = (metadata.len(), nanos(metadata.modified()?), metadata.ino());
+        Ok(Some(LogFile { file, id, len, modified, renamed_while_open: false, inode }))
+    }
+}
+
+/// All files that have records, oldest first.
+///
+/// They are opened from the newest on. A rotation at the same time moves files the same way, so one can be seen twice,
+/// but none is missed.
+pub(crate) fn generations(path: &Path) -> io::Result<Vec<LogFile>> {
+    let path = fs::read_link(path).map_or_else(|_| path.to_owned(), |target| path.with_file_name("").join(target));
+    let mut files = Vec::from_iter(LogFile::open(&path)?);
+    let suffixes = suffixes(&path)?;
+    let highest = suffixes.iter().filter_map(|suffix| suffix.parse::<u8>().ok()).max().unwrap_or(0);
+    let numbered = (1..=highest.saturating_add(1)).map(|number| (number.to_string(), false));
+    let stamped = suffixes.into_iter().rev().filter(|suffix| is_stamp(suffix)).map(|suffix| (suffix, true));
+    for (suffix, renamed_while_open) in numbered.chain(stamped) {
+        if let Some(file) = LogFile::open(&path.with_added_extension(suffix))?
+            && files.iter().all(|known| known.inode != file.inode)
+        {
+            files.push(LogFile { renamed_while_open, ..file });
+        }
+    }
+    files.reverse();
+    Ok(files)
+}
+
+/// What follows the name and a dot in the names of its neighbours, sorted.
+fn suffixes(path: &Path) -> io::Result<Vec<String>> {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return Ok(Vec::new()) };
+    let prefix = format!("{}.", name.to_string_lossy());
+    let mut found = Vec::new();
+    for entry in if_found(fs::read_dir(directory))?.into_iter().flatten() {
+        found.extend(entry?.file_name().to_string_lossy().strip_prefix(&prefix).map(str::to_owned));
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn is_stamp(suffix: &str) -> bool {
+    suffix.len() == "20261123-201500".len() && suffix.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
+}
+
+pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Fills `buffer` with up to `len` bytes from `offset` on. It has fewer only at the end of the file.
+pub(crate) fn read_at(file: &File, offset: u64, len: usize, buffer: &mut Vec<u8>) -> io::Result<()> {
+    buffer.resize(len, 0);
+    let mut filled = 0;
+    while filled < len {
+        match file.read_at(&mut buffer[filled..], offset + filled as u64)? {
+            0 => break,
+            read => filled += read,
+        }
+    }
+    buffer.truncate(filled);
+    Ok(())
+}
+
+/// Writes a file under another name and renames it, so that nobody sees a part of it.
+pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+    let temporary: PathBuf = path.with_extension("tmp");
+    let result = File::create(&temporary).and_then(|mut file| write(&mut file));
+    result.and_then(|()| fs::rename(&temporary, path)).inspect_err(|_| drop(fs::remove_file(&temporary)))
+}

@@ -1,0 +1,98 @@
+//! A line of a log, and where it comes from.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+/// A longer line is cut here. This bounds the memory for joining partial lines, and the size of a block.
+pub const LINE_BYTES_MAX: usize = 1 << 20;
+pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stream {
+    Stdout,
+    Stderr,
+}
+
+impl Stream {
+    pub fn name(self) -> &'static str {
+        match self {
+            Stream::Stdout => "stdout",
+            Stream::Stderr => "stderr",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Line<'a> {
+    /// Nanoseconds since 1970.
+    pub time: i64,
+    pub stream: Stream,
+    /// The line had more than [`LINE_BYTES_MAX`].
+    pub truncated: bool,
+    /// Any bytes but a newline.
+    pub text: &'a [u8],
+}
+
+/// One run of a container, or one of knarr's own processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Source {
+    /// The store sets it, so old lines follow a node that is renamed.
+    #[serde(skip)]
+    pub node: String,
+    pub namespace: String,
+    pub pod: String,
+    pub uid: String,
+    pub container: String,
+    pub attempt: u32,
+    pub image: String,
+    /// `Kind/name` of the pod's controller, then of that one's controller.
+    pub owners: Vec<String>,
+    pub labels: BTreeMap<String, String>,
+    /// The process of knarr; empty for a container.
+    pub component: String,
+}
+
+impl Source {
+    /// The topmost owner, or "".
+    pub fn workload(&self) -> &str {
+        self.owners.last().map_or("", String::as_str)
+    }
+
+    /// Its name in messages.
+    pub(crate) fn name(&self) -> String {
+        match self.component.as_str() {
+            "" => format!("{}/{}/{}", self.namespace, self.pod, self.container),
+            component => format!("knarr's {component}"),
+        }
+    }
+}
+
+/// The times of the oldest and the newest of some lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub min: i64,
+    pub max: i64,
+}
+
+impl Span {
+    pub const EMPTY: Span = Span { min: i64::MAX, max: i64::MIN };
+
+    pub fn at(time: i64) -> Span {
+        Span { min: time, max: time }
+    }
+
+    pub fn union(self, other: Span) -> Span {
+        Span { min: self.min.min(other.min), max: self.max.max(other.max) }
+    }
+}
+
+pub(crate) fn nanos(time: SystemTime) -> i64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+}
+
+pub(crate) fn now() -> i64 {
+    nanos(SystemTime::now())
+}

@@ -1,0 +1,109 @@
+//! The record of lines that the store does not have, in `losses.json`. Searches report those that concern them.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::files::replace;
+use crate::line::{Source, Span};
+
+const FILE: &str = "losses.json";
+/// Beyond this, the oldest loss remains only in the totals.
+const LOSSES_MAX: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Reason {
+    /// Older than the retention. Only counted.
+    Expired,
+    /// Longer than a line may be. Only counted; the line has a mark.
+    Truncated,
+    /// Removed to stay within the size limit.
+    Retention,
+    /// The store could not be written.
+    DiskFull,
+    /// The runtime's file was removed before it was read.
+    Missed,
+    Damaged,
+}
+
+/// Lines that are missing from a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Notice {
+    /// None if a damaged segment does not tell.
+    pub source: Option<Arc<Source>>,
+    pub reason: Reason,
+    /// 0 if the number is not known.
+    pub lines: u64,
+}
+
+impl Notice {
+    pub fn message(&self) -> String {
+        let (lines, verb) = match self.lines {
+            0 => ("some lines".to_owned(), "were"),
+            1 => ("1 line".to_owned(), "was"),
+            count => (format!("{count} lines"), "were"),
+        };
+        let why = match self.reason {
+            Reason::Expired => "removed for their age",
+            Reason::Truncated => "cut",
+            Reason::Retention => "removed to keep the log store within its size",
+            Reason::DiskFull => "lost because the log store could not be written",
+            Reason::Missed => "rotated away before knarr could collect them",
+            Reason::Damaged => "lost in a damaged file",
+        };
+        let name = self.source.as_ref().map_or_else(|| "an unknown container".to_owned(), |source| source.name());
+        format!("{lines} of {name} {verb} {why}")
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Loss {
+    pub source: Option<Arc<Source>>,
+    pub reason: Reason,
+    pub lines: u64,
+    pub span: Span,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Losses {
+    /// Lines by reason. A loss of unknown size counts as one.
+    pub totals: BTreeMap<Reason, u64>,
+    pub recent: Vec<Loss>,
+    #[serde(skip)]
+    pub unsaved: bool,
+}
+
+impl Losses {
+    /// A file that cannot be read is no reason to stop collecting.
+    pub fn load(directory: &Path) -> Losses {
+        let bytes = fs::read(directory.join(FILE)).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    pub fn save(&self, directory: &Path) -> io::Result<()> {
+        let bytes = serde_json::to_vec(self)?;
+        replace(&directory.join(FILE), |file| file.write_all(&bytes))
+    }
+
+    pub fn count(&mut self, reason: Reason, lines: u64) {
+        if lines > 0 {
+            *self.totals.entry(reason).or_default() += lines;
+            self.unsaved = true;
+        }
+    }
+
+    pub fn add(&mut self, source: Option<&Arc<Source>>, reason: Reason, lines: u64, span: Span) {
+        self.count(reason, lines.max(1));
+        let mut loss = Loss { source: source.cloned(), reason, lines, span };
+        if let Some(at) = self.recent.iter().position(|known| known.reason == reason && known.source == loss.source) {
+            let known = self.recent.remove(at);
+            (loss.lines, loss.span) = (known.lines + lines, known.span.union(span));
+        }
+        self.recent.push(loss);
+        self.recent.drain(..self.recent.len().saturating_sub(LOSSES_MAX));
+    }
+}

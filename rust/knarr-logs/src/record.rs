@@ -1,0 +1,102 @@
+//! Parses one record of a log file. A line that is long, or was cut by a rotation, has several.
+//!
+//! ```text
+//! 2026-11-23T20:15:00.123456789Z stdout F text                        CRI; P instead of F: the line goes on
+//! {"log":"text\n","stream":"stdout","time":"2026-11-23T20:15:00.1Z"}  Docker; without \n: the line goes on
+//! ```
+
+use std::borrow::Cow;
+
+use knarr_value::time::Timestamp;
+use memchr::memchr;
+use serde::{Deserialize, Serialize};
+
+use crate::line::{NANOS_PER_SECOND, Stream};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Format {
+    /// Records of a CRI runtime or of Docker.
+    Container,
+    /// Whole lines, which may begin with their time.
+    Plain,
+}
+
+pub(crate) struct Record<'a> {
+    pub time: i64,
+    pub stream: Stream,
+    pub partial: bool,
+    pub text: Cow<'a, [u8]>,
+}
+
+#[derive(Deserialize)]
+struct DockerRecord<'a> {
+    log: String,
+    stream: &'a str,
+    time: &'a str,
+}
+
+/// The length of `2026-11-23T20:15:00`.
+const SECOND_BYTES: usize = 19;
+
+/// Remembers the last second, so that only the fraction is parsed for most records.
+#[derive(Default)]
+pub(crate) struct Parser {
+    second_and_zone: Vec<u8>,
+    second: i64,
+}
+
+impl Parser {
+    /// None if the bytes are in neither format.
+    pub fn container<'a>(&mut self, bytes: &'a [u8]) -> Option<Record<'a>> {
+        if bytes.first() == Some(&b'{') {
+            return self.docker(bytes);
+        }
+        let (time, rest) = word(bytes);
+        let (stream, rest) = word(rest);
+        let (tags, text) = word(rest);
+        let partial = *tags.first()? == b'P';
+        Some(Record { time: self.time(time)?, stream: stream_named(stream)?, partial, text: text.into() })
+    }
+
+    fn docker(&mut self, bytes: &[u8]) -> Option<Record<'static>> {
+        let record: DockerRecord<'_> = serde_json::from_slice(bytes).ok()?;
+        let mut text = record.log.into_bytes();
+        let partial = text.pop_if(|last| *last == b'\n').is_none();
+        let (time, stream) = (self.time(record.time.as_bytes())?, stream_named(record.stream.as_bytes())?);
+        memchr(b'\n', &text).is_none().then(|| Record { time, stream, partial, text: text.into() })
+    }
+
+    /// A line of knarr or containerd. Without a time of its own, an indented line has that of the one before, as in a
+    /// traceback, and any other that of the file's last change.
+    pub fn plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
+        let first = word(bytes).0;
+        let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);
+        let time = self.time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });
+        Record { time, stream: Stream::Stderr, partial: false, text: bytes.into() }
+    }
+
+    fn time(&mut self, text: &[u8]) -> Option<i64> {
+        let (second, rest) = text.split_at_checked(SECOND_BYTES)?;
+        let rest = rest.strip_prefix(b".").unwrap_or(rest);
+        let (fraction, zone) = rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
+        if self.second_and_zone.split_at_checked(SECOND_BYTES) != Some((second, zone)) {
+            let whole = [second, zone].concat();
+            self.second = Timestamp::parse(str::from_utf8(&whole).ok()?).ok()?.seconds;
+            self.second_and_zone = whole;
+        }
+        let nanos = (0..9).fold(0, |sum, at| sum * 10 + fraction.get(at).map_or(0, |digit| i64::from(digit - b'0')));
+        self.second.checked_mul(NANOS_PER_SECOND)?.checked_add(nanos)
+    }
+}
+
+fn word(bytes: &[u8]) -> (&[u8], &[u8]) {
+    memchr(b' ', bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
+}
+
+fn stream_named(name: &[u8]) -> Option<Stream> {
+    match name {
+        b"stdout" => Some(Stream::Stdout),
+        b"stderr" => Some(Stream::Stderr),
+        _ => None,
+    }
+}

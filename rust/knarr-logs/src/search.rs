@@ -1,0 +1,236 @@
+//! [`Search`]: the response of a node to a query, as lines of JSON. docs/logs.md describes the records.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::io::Write;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use knarr_value::json::write_str;
+use knarr_value::time::Timestamp;
+
+use crate::block::Batch;
+use crate::filter::Filter;
+use crate::line::{Line, NANOS_PER_SECOND, Source, now};
+use crate::losses::Notice;
+use crate::reader::{Progress, Reader, Sink};
+use crate::segment::Segment;
+use crate::store::Store;
+
+/// A search for the last lines holds their times.
+pub const TAIL_LINES_MAX: u64 = 1_000_000;
+/// Of the result of one call of `read`, before its last line.
+const CHUNK_BYTES: usize = 256 << 10;
+/// Turns that a search gives the collector first. A log that is further behind is searched as far as it is stored.
+const CATCH_UP_TURNS: usize = 4;
+
+pub struct Search {
+    store: Arc<Store>,
+    reader: Reader,
+    stage: Stage,
+    tail: Option<usize>,
+    follow: bool,
+    output: Output,
+}
+
+enum Stage {
+    New,
+    /// Looking for the time of the first of the last lines, in these segments, from the last one on.
+    Tail {
+        segments: Vec<Segment>,
+        times: Vec<i64>,
+        count: usize,
+    },
+    Stored,
+    Live,
+    Ended,
+}
+
+impl Search {
+    /// `tail`: only the last lines, at most [`TAIL_LINES_MAX`]. `limit`: at most so many lines. With `follow`, new
+    /// lines come after the stored ones.
+    pub fn new(store: Arc<Store>, mut filter: Filter, tail: Option<u64>, limit: Option<u64>, follow: bool) -> Search {
+        // A segment stays until its newest line has expired.
+        filter.since = filter.since.max(Some(now().saturating_sub(store.max_age)));
+        let output = Output { node: store.node.clone(), left: limit.unwrap_or(u64::MAX), ..Output::default() };
+        let tail = tail.map(|lines| lines.min(TAIL_LINES_MAX) as usize);
+        Search { reader: Reader::new(store.clone(), filter), store, stage: Stage::New, tail, follow, output }
+    }
+
+    /// The next records, after a short piece of work; they may be none. Returns None after the end record. The flag
+    /// says that the search follows, and has nothing more for now.
+    pub fn read(&mut self) -> Option<(Vec<u8>, bool)> {
+        let mut is_idle = false;
+        match &mut self.stage {
+            Stage::New => self.begin(),
+            Stage::Tail { .. } => self.scan_for_tail(),
+            Stage::Stored | Stage::Live => is_idle = self.read_lines(),
+            Stage::Ended => return None,
+        }
+        self.output.sources.clear();
+        Some((std::mem::take(&mut self.output.bytes), is_idle))
+    }
+
+    fn begin(&mut self) {
+        let filter = &self.reader.filter;
+        for _ in 0..CATCH_UP_TURNS {
+            // The collector's thread reports the errors.
+            if !self.store.collect(|source, _| filter.selects(source)).0 {
+                break;
+            }
+        }
+        for loss in &self.store.catalog.lock().losses.recent {
+            if filter.overlaps(loss.span) && loss.source.as_ref().is_none_or(|source| filter.selects(source)) {
+                self.output.notice(Notice { source: loss.source.clone(), reason: loss.reason, lines: loss.lines });
+            }
+        }
+        let mut segments = self.reader.begin(&mut self.output);
+        segments.sort_by_key(|segment| segment.span.max);
+        self.output.since = self.reader.filter.since;
+        self.stage = self.tail.map_or(Stage::Stored, |count| Stage::Tail { segments, times: Vec::new(), count });
+    }
+
+    /// Scans one segment. The filter's `since` rises as lines are found, so older blocks are skipped.
+    fn scan_for_tail(&mut self) {
+        let Stage::Tail { segments, times, count } = &mut self.stage else { return };
+        let (filter, count) = (&mut self.reader.filter, *count);
+        if count == 0 {
+            filter.since = Some(i64::MAX);
+        }
+        let Some(segment) = segments.pop().filter(|segment| filter.since.is_none_or(|since| segment.span.max >= since))
+        else {
+            self.output.skipped = (filter.since, times.len().saturating_sub(count));
+            self.stage = Stage::Stored;
+            return;
+        };
+        // The reader reports what cannot be read, if it is among the last lines.
+        let Ok(mut blocks) = segment.blocks(&self.store.directory) else { return };
+        let headers: Vec<_> = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
+        let mut batch = Batch::default();
+        for block in headers.iter().rev() {
+            if !filter.overlaps(block.1.span) {
+                continue;
+            }
+            let hits = self.reader.scanner.scan(&blocks, block, filter, &mut batch).unwrap_or_default();
+            let in_round =
+                hits.iter().filter(|(index, _)| block.1.place.first_line + (*index as u64) < segment.end_line);
+            times.extend(in_round.map(|(index, _)| batch.times[*index]));
+            if times.len() >= count.saturating_mul(2) {
+                filter.since = Some(keep_newest(times, count));
+            }
+        }
+        if times.len() >= count {
+            filter.since = Some(keep_newest(times, count));
+        }
+    }
+
+    /// Returns whether it has to wait for new lines.
+    fn read_lines(&mut self) -> bool {
+        let is_caught_up = self.reader.read(&mut self.output) == Progress::CaughtUp;
+        // Lines are stored a little after their time.
+        let is_over = self.reader.filter.until.is_some_and(|until| until < now() - 5 * NANOS_PER_SECOND);
+        if self.output.left == 0 || (is_caught_up && (!self.follow || is_over)) {
+            self.output.bytes.extend(b"{\"end\":true}\n");
+            self.stage = Stage::Ended;
+            return false;
+        }
+        if is_caught_up && matches!(self.stage, Stage::Stored) {
+            self.output.bytes.extend(b"{\"caughtUp\":true}\n");
+            (self.stage, self.reader.filter.since, self.output.skipped) = (Stage::Live, self.output.since, (None, 0));
+        }
+        is_caught_up
+    }
+}
+
+/// Keeps the `count` latest times and those equal to the earliest of them, which it returns.
+fn keep_newest(times: &mut Vec<i64>, count: usize) -> i64 {
+    let cutoff = *times.select_nth_unstable_by_key(count - 1, |&time| Reverse(time)).1;
+    times.retain(|&time| time >= cutoff);
+    cutoff
+}
+
+#[derive(Default)]
+struct Output {
+    bytes: Vec<u8>,
+    node: String,
+    /// Lines until the limit.
+    left: u64,
+    /// The filter's own, which a search for the last lines raises for a while.
+    since: Option<i64>,
+    /// So many lines with this time come before the last lines.
+    skipped: (Option<i64>, usize),
+    /// The fields of each source, by its address. The entry keeps that address in use.
+    sources: HashMap<usize, (Arc<Source>, Vec<u8>)>,
+    second: (i64, String),
+}
+
+impl Sink for Output {
+    fn line(&mut self, source: &Arc<Source>, line: Line<'_>) {
+        if self.skipped.1 > 0 && self.skipped.0 == Some(line.time) {
+            self.skipped.1 -= 1;
+            return;
+        }
+        self.left -= 1;
+        let (seconds, nanos) = (line.time.div_euclid(NANOS_PER_SECOND), line.time.rem_euclid(NANOS_PER_SECOND));
+        if self.second.0 != seconds || self.second.1.is_empty() {
+            self.second = (seconds, Timestamp { seconds, nanos: 0 }.rfc3339().trim_end_matches('Z').to_owned());
+        }
+        let out = &mut self.bytes;
+        // Writing to a Vec cannot fail.
+        let _ = write!(out, "{{\"time\":\"{}.{nanos:09}Z\"", self.second.1);
+        let known = self.sources.entry(Arc::as_ptr(source).addr());
+        out.extend_from_slice(&known.or_insert_with(|| (source.clone(), fields(source))).1);
+        field("stream", line.stream.name(), out);
+        out.extend(b",\"message\":");
+        if let Ok(text) = str::from_utf8(line.text) {
+            write_str(text, out);
+        } else {
+            write_str(&String::from_utf8_lossy(line.text), out);
+            field("messageBase64", &STANDARD.encode(line.text), out);
+        }
+        out.extend_from_slice(if line.truncated { b",\"truncated\":true}\n" } else { b"}\n" });
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        let (node, message) = (&self.node, notice.message());
+        let fields =
+            serde_json::json!({"node": node, "reason": notice.reason, "message": message, "lines": notice.lines});
+        let _ = writeln!(self.bytes, "{{\"notice\":{fields}}}");
+    }
+
+    fn is_full(&self) -> bool {
+        self.left == 0 || self.bytes.len() >= CHUNK_BYTES
+    }
+}
+
+fn fields(source: &Source) -> Vec<u8> {
+    let mut out = Vec::new();
+    field("node", &source.node, &mut out);
+    field("component", &source.component, &mut out);
+    field("namespace", &source.namespace, &mut out);
+    field("pod", &source.pod, &mut out);
+    field("uid", &source.uid, &mut out);
+    field("container", &source.container, &mut out);
+    if source.component.is_empty() {
+        let _ = write!(out, ",\"attempt\":{}", source.attempt);
+    }
+    field("image", &source.image, &mut out);
+    field("workload", source.workload(), &mut out);
+    if !source.owners.is_empty() {
+        let _ = write!(out, ",\"owners\":{}", serde_json::json!(source.owners));
+    }
+    if !source.labels.is_empty() {
+        let _ = write!(out, ",\"labels\":{}", serde_json::json!(source.labels));
+    }
+    out
+}
+
+fn field(name: &str, value: &str, out: &mut Vec<u8>) {
+    if !value.is_empty() {
+        out.extend_from_slice(b",\"");
+        out.extend_from_slice(name.as_bytes());
+        out.extend_from_slice(b"\":");
+        write_str(value, out);
+    }
+}

@@ -1,0 +1,230 @@
+//! [`Store`]: the directory of segments, and the thread that fills it.
+
+use std::collections::BTreeMap;
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::catalog::Catalog;
+use crate::collector::Collector;
+use crate::line::{NANOS_PER_SECOND, Source};
+use crate::losses::Reason;
+use crate::record::Format;
+use crate::tail::{Chance, Phase};
+
+/// How often the files are checked, with one stat(2) each. A search checks its own at once.
+const POLL: Duration = Duration::from_millis(500);
+/// How often exited containers are checked, old segments removed and the losses saved.
+const MAINTENANCE: Duration = Duration::from_secs(10);
+/// Chunks of one log before the next log has its turn.
+const STEPS_PER_TURN: usize = 8;
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub directory: PathBuf,
+    pub node: String,
+    pub max_bytes: u64,
+    pub max_age_seconds: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Stats {
+    pub disk_bytes: u64,
+    pub segments: usize,
+    pub lines: u64,
+    /// Lines since the store was created.
+    pub dropped: BTreeMap<Reason, u64>,
+    /// The error of the last round of collection, or "".
+    pub problem: String,
+}
+
+pub struct Store {
+    pub(crate) directory: PathBuf,
+    pub(crate) node: String,
+    /// Nanoseconds.
+    pub(crate) max_age: i64,
+    pub(crate) catalog: Arc<Mutex<Catalog>>,
+    /// With the lock of the directory. None after `close`.
+    collector: Mutex<Option<(Collector, File)>>,
+    problem: Mutex<String>,
+    /// The thread ends when the sender is dropped.
+    thread: Mutex<Option<(mpsc::Sender<()>, JoinHandle<()>)>>,
+}
+
+impl Store {
+    /// Fails if another process has the directory open.
+    pub fn open(options: Options) -> io::Result<Arc<Store>> {
+        let Options { directory, node, max_bytes, max_age_seconds } = options;
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        let lock = File::open(&directory)?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => io::Error::other(format!("{} is in use", directory.display())),
+            TryLockError::Error(error) => error,
+        })?;
+        let max_age = i64::try_from(max_age_seconds).unwrap_or(i64::MAX).saturating_mul(NANOS_PER_SECOND);
+        let catalog = Arc::new(Mutex::default());
+        let mut collector = Collector::open(&directory, &node, max_age, Arc::clone(&catalog))?;
+        collector.set_max_bytes(max_bytes);
+        let (collector, problem, thread) = (Mutex::new(Some((collector, lock))), Mutex::default(), Mutex::default());
+        Ok(Arc::new(Store { directory, node, max_age, catalog, collector, problem, thread }))
+    }
+
+    /// Collects in a thread, until `close`.
+    pub fn start(self: &Arc<Self>) -> io::Result<()> {
+        let (store, (sender, stop)) = (Arc::clone(self), mpsc::channel());
+        let thread = thread::Builder::new().name("knarr-logs".to_owned()).spawn(move || store.run(&stop))?;
+        *self.thread.lock() = Some((sender, thread));
+        Ok(())
+    }
+
+    /// Searches that have begun can go on.
+    pub fn close(&self) -> io::Result<()> {
+        if let Some((sender, thread)) = self.thread.lock().take() {
+            drop(sender);
+            // The thread catches its panics.
+            let _ = thread.join();
+        }
+        self.collector.lock().take().map_or(Ok(()), |(mut collector, _lock)| collector.save_losses())
+    }
+
+    /// Follows the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
+    pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
+        let phase = if running { Phase::Running } else { Phase::Exited };
+        self.with(|collector| collector.track(path, format, source, phase))
+    }
+
+    /// Stores what the files at or below `prefix` have now, durably. Call it before a rotation.
+    pub fn flush(&self, prefix: &Path) -> io::Result<()> {
+        self.drain(prefix, None)
+    }
+
+    /// As `flush`, with the lines that have not ended. Call it before the files are removed, and `forget` afterwards.
+    pub fn finish(&self, prefix: &Path) -> io::Result<()> {
+        self.drain(prefix, Some(Phase::Removed))
+    }
+
+    pub fn forget(&self, prefix: &Path) -> io::Result<()> {
+        self.with(|collector| {
+            collector.forget(prefix);
+            Ok(())
+        })
+    }
+
+    /// Removes segments at once if the store is larger.
+    pub fn set_max_bytes(&self, max_bytes: u64) -> io::Result<()> {
+        self.with(|collector| {
+            collector.set_max_bytes(max_bytes);
+            collector.remove_excess()
+        })
+    }
+
+    pub fn stats(&self) -> Stats {
+        let catalog = self.catalog.lock();
+        Stats {
+            disk_bytes: catalog.disk_bytes(),
+            segments: catalog.segments().len(),
+            lines: catalog.segments().map(|segment| segment.lines()).sum(),
+            dropped: catalog.losses.totals.clone(),
+            problem: self.problem.lock().clone(),
+        }
+    }
+
+    /// Gives each selected log one turn. Returns whether one has more lines. An error costs only its log's turn.
+    pub(crate) fn collect(&self, which: impl Fn(&Source, Phase) -> bool) -> (bool, io::Result<()>) {
+        let (mut more, mut result) = (false, Ok(()));
+        for path in self.paths(|_, source, phase| which(source, phase)) {
+            match self.turn(&path, Chance::More) {
+                Ok(has_more) => more |= has_more,
+                Err(error) => result = Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+            }
+        }
+        (more, result)
+    }
+
+    pub(crate) fn maintain(&self) -> io::Result<()> {
+        self.with(|collector| {
+            collector.shrink();
+            collector.remove_expired().and(collector.remove_excess()).and(collector.save_losses())
+        })
+    }
+
+    fn run(&self, stop: &mpsc::Receiver<()>) {
+        let (mut wait, mut maintained) = (Duration::ZERO, None::<Instant>);
+        while stop.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
+            let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE);
+            let is_behind = wait.is_zero();
+            let round = catch_unwind(AssertUnwindSafe(|| {
+                let (more, result) = self.collect(|_, phase| phase == Phase::Running || is_due || is_behind);
+                (more, if is_due { result.and(self.maintain()) } else { result })
+            }));
+            let (more, result) = round.unwrap_or_else(|_| (false, Err(io::Error::other("the collector panicked"))));
+            if is_due {
+                maintained = Some(Instant::now());
+            }
+            // Only a round with maintenance has tried everything.
+            if is_due || result.is_err() {
+                *self.problem.lock() = result.err().map(|error| error.to_string()).unwrap_or_default();
+            }
+            wait = if more { Duration::ZERO } else { POLL };
+        }
+    }
+
+    fn drain(&self, prefix: &Path, phase: Option<Phase>) -> io::Result<()> {
+        /// 4 GiB. A writer that is faster than the collector must not keep the caller forever.
+        const TURNS_MAX: usize = 1024;
+        let mut result = Ok(());
+        for path in self.paths(|path, _, _| path.starts_with(prefix)) {
+            let drain_one = || {
+                if let Some(phase) = phase {
+                    self.with(|collector| {
+                        collector.set_phase(&path, phase);
+                        Ok(())
+                    })?;
+                }
+                for _ in 0..TURNS_MAX {
+                    if !self.turn(&path, Chance::Last)? {
+                        break;
+                    }
+                }
+                self.with(|collector| collector.seal(&path))
+            };
+            result = result.and(drain_one());
+        }
+        result
+    }
+
+    fn turn(&self, path: &Path, chance: Chance) -> io::Result<bool> {
+        self.with(|collector| {
+            for _ in 0..STEPS_PER_TURN {
+                let more = collector.step(path, chance);
+                // If the disk is too full for this, the next step or the maintenance reports it.
+                let _ = collector.remove_excess();
+                if !more? {
+                    return Ok(false);
+                }
+            }
+            Ok(true)
+        })
+    }
+
+    fn paths(&self, which: impl Fn(&Path, &Source, Phase) -> bool) -> Vec<PathBuf> {
+        self.with(|collector| Ok(collector.paths(which))).unwrap_or_default()
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Collector) -> io::Result<T>) -> io::Result<T> {
+        let mut guard = self.collector.lock();
+        let result = guard.as_mut().ok_or_else(|| io::Error::other("the log store is closed"));
+        let result = result.and_then(|(collector, _)| work(collector));
+        // The thread must not take the lock again before those who wait for it.
+        MutexGuard::unlock_fair(guard);
+        result
+    }
+}

@@ -1,0 +1,328 @@
+//! Follows the files of one log, and joins their records to lines.
+//!
+//! No file stays open. Every read finds its place again by a [`Position`], as the first one after a crash does.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use memchr::{memchr, memchr_iter, memrchr};
+use serde::{Deserialize, Serialize};
+
+use crate::block::Batch;
+use crate::files::{LogFile, generations, read_at};
+use crate::line::{LINE_BYTES_MAX, Line, NANOS_PER_SECOND, Stream, now};
+use crate::record::{Format, Parser, Record};
+
+/// Bytes of a file that make one block. Larger blocks compress better, but a search holds one for each container.
+const CHUNK_BYTES: usize = 512 << 10;
+/// Room for the time and the tags before the text of a record.
+const RECORD_HEAD_BYTES: usize = 256;
+/// containerd writes what it has buffered to the old file after it has opened the new one. So a renamed file is left
+/// only when it has not changed for this long.
+const SETTLE_NANOS: i64 = 2 * NANOS_PER_SECOND;
+/// If its change is further in the future, the clock was set back, and waiting is useless.
+const CLOCK_STEP_NANOS: i64 = 60 * NANOS_PER_SECOND;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// [`LogFile::id`], or 0 before the first file.
+    pub file: u32,
+    pub offset: u64,
+}
+
+/// How far the lines are stored. One stream can be behind the other, at the beginning of a line that has not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    pub positions: [Position; 2],
+    /// The stream is in the rest of a line that was too long.
+    pub discarding: [bool; 2],
+    /// Of the last record.
+    pub time: i64,
+}
+
+struct Partial {
+    start: Position,
+    time: i64,
+    text: Vec<u8>,
+}
+
+#[derive(Default)]
+struct StreamState {
+    partial: Option<Partial>,
+    discarding: bool,
+    /// The records before this position are stored already.
+    stored_to: Option<Position>,
+}
+
+/// What the writer of the files may still do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    Running,
+    /// A line that has not ended never will.
+    Exited,
+    /// The files are about to be removed.
+    Removed,
+}
+
+/// Whether the files can be read again later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Chance {
+    More,
+    /// Some are about to go. So nothing waits, and lines that cannot be stored are lost.
+    Last,
+}
+
+/// The result of one read, beside its lines.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    /// There is more to read right now.
+    pub more: bool,
+    /// A file was removed before its end was read.
+    pub missed: bool,
+    pub unreadable_records: u64,
+}
+
+pub(crate) struct Tail {
+    path: PathBuf,
+    format: Format,
+    parser: Parser,
+    /// None until the cursor has been found in the files.
+    at: Option<Position>,
+    streams: [StreamState; 2],
+    time: i64,
+    /// Inode, length and time of the current file when it was last read to its end.
+    unchanged: Option<(u64, u64, i64, i64)>,
+}
+
+impl Tail {
+    pub fn new(path: &Path, format: Format, cursor: Cursor) -> Tail {
+        let streams = [0, 1].map(|index| StreamState {
+            partial: None,
+            discarding: cursor.discarding[index],
+            stored_to: Some(cursor.positions[index]),
+        });
+        let (path, parser) = (path.to_owned(), Parser::default());
+        Tail { path, format, parser, at: None, streams, time: cursor.time, unchanged: None }
+    }
+
+    /// Just after the lines that `read` has given.
+    pub fn cursor(&self) -> Cursor {
+        let position = |state: &StreamState| {
+            let start = state.partial.as_ref().map(|partial| partial.start);
+            state.stored_to.or(start).or(self.at).unwrap_or_default()
+        };
+        let discarding = self.streams.each_ref().map(|state| state.discarding);
+        Cursor { positions: self.streams.each_ref().map(position), discarding, time: self.time }
+    }
+
+    /// Adds the next lines to `batch`. `buffer` is only scratch space.
+    pub fn read(
+        &mut self,
+        phase: Phase,
+        chance: Chance,
+        buffer: &mut Vec<u8>,
+        batch: &mut Batch,
+    ) -> io::Result<Outcome> {
+        let mut outcome = Outcome::default();
+        let stat = fs::metadata(&self.path).ok().map(|now| (now.ino(), now.len(), now.mtime(), now.mtime_nsec()));
+        if stat.is_none() || stat != self.unchanged || phase == Phase::Removed {
+            self.unchanged = None;
+            let files = self.locate(batch, &mut outcome)?;
+            if let Some(file) = files.first() {
+                let before = self.at;
+                self.read_chunk(file, buffer, batch, &mut outcome)?;
+                outcome.more = self.at != before && self.offset() < file.len;
+                let settled =
+                    !file.renamed_while_open || !(-CLOCK_STEP_NANOS..SETTLE_NANOS).contains(&(now() - file.modified));
+                if !outcome.more
+                    && (phase == Phase::Removed || (files.len() > 1 && (settled || chance == Chance::Last)))
+                {
+                    self.leave(file, files.get(1), buffer, batch, &mut outcome)?;
+                }
+            }
+            if outcome.more || files.len() > 1 {
+                return Ok(outcome);
+            }
+            self.unchanged = stat;
+        }
+        if phase != Phase::Running {
+            self.end_partials(batch, |_| true);
+        }
+        Ok(outcome)
+    }
+
+    fn offset(&self) -> u64 {
+        self.at.map_or(0, |at| at.offset)
+    }
+
+    /// The file to read from, and the newer ones.
+    fn locate(&mut self, batch: &mut Batch, outcome: &mut Outcome) -> io::Result<Vec<LogFile>> {
+        if let Some(at) = self.at
+            && let Some(current) = LogFile::open(&self.path)?
+            && current.id == at.file
+            && current.len >= at.offset
+        {
+            return Ok(vec![current]);
+        }
+        let mut files = generations(&self.path)?;
+        if let Some(index) = self.at.and_then(|at| index_of(&files, at)) {
+            return Ok(files.split_off(index));
+        }
+        if files.is_empty() {
+            return Ok(files);
+        }
+        self.end_partials(batch, |_| true);
+        let positions = self.cursor().positions;
+        let places = positions.map(|position| index_of(&files, position).map(|index| (index, position.offset)));
+        for (index, state) in self.streams.iter_mut().enumerate() {
+            state.stored_to = places[index].map(|_| positions[index]);
+        }
+        let (index, offset) = places[0].min(places[1]).unwrap_or_else(|| {
+            outcome.missed = positions.iter().any(|position| position.file != 0);
+            let newer = files.iter().position(|file| file.modified >= self.time).unwrap_or(files.len() - 1);
+            (places.iter().flatten().fold(newer, |first, place| first.min(place.0)), 0)
+        });
+        self.at = Some(Position { file: files[index].id, offset });
+        Ok(files.split_off(index))
+    }
+
+    /// Takes the whole records of the next chunk.
+    fn read_chunk(
+        &mut self,
+        file: &LogFile,
+        buffer: &mut Vec<u8>,
+        batch: &mut Batch,
+        outcome: &mut Outcome,
+    ) -> io::Result<()> {
+        let start = self.offset();
+        let left = usize::try_from(file.len.saturating_sub(start)).unwrap_or(usize::MAX);
+        read_at(&file.file, start, left.min(CHUNK_BYTES), buffer)?;
+        if let Some(last) = memrchr(b'\n', buffer) {
+            let mut begin = 0;
+            for end in memchr_iter(b'\n', &buffer[..=last]) {
+                self.take(file, &buffer[begin..end], start + end as u64 + 1, batch, outcome);
+                begin = end + 1;
+            }
+        } else if left > CHUNK_BYTES
+            && let Some(end) = next_newline(file, start, buffer)?
+        {
+            self.take_long(file, end, buffer, batch, outcome)?;
+            self.at = Some(Position { file: file.id, offset: end + 1 });
+        }
+        Ok(())
+    }
+
+    /// Takes the record that ends at `end`, of which only so much is read as a line can have.
+    fn take_long(
+        &mut self,
+        file: &LogFile,
+        end: u64,
+        buffer: &mut Vec<u8>,
+        batch: &mut Batch,
+        outcome: &mut Outcome,
+    ) -> io::Result<()> {
+        let len = usize::try_from(end - self.offset()).unwrap_or(usize::MAX);
+        read_at(&file.file, self.offset(), len.min(LINE_BYTES_MAX + RECORD_HEAD_BYTES), buffer)?;
+        self.take(file, buffer, end, batch, outcome);
+        Ok(())
+    }
+
+    /// Takes what is left without a newline, and continues in the next file.
+    fn leave(
+        &mut self,
+        file: &LogFile,
+        next: Option<&LogFile>,
+        buffer: &mut Vec<u8>,
+        batch: &mut Batch,
+        outcome: &mut Outcome,
+    ) -> io::Result<()> {
+        if self.offset() < file.len {
+            self.take_long(file, file.len, buffer, batch, outcome)?;
+        }
+        if let Some(next) = next {
+            // A line may go on in the next file. One that began in the file before is ended, because that file is
+            // about to be removed.
+            self.end_partials(batch, |partial| partial.start.file != file.id);
+            for state in &mut self.streams {
+                state.stored_to.take_if(|position| position.file == file.id);
+            }
+            self.at = Some(Position { file: next.id, offset: 0 });
+            outcome.more = true;
+        }
+        Ok(())
+    }
+
+    /// Takes the record at the current position, which then moves to `end`.
+    fn take(&mut self, file: &LogFile, bytes: &[u8], end: u64, batch: &mut Batch, outcome: &mut Outcome) {
+        let start = Position { file: file.id, offset: self.offset() };
+        self.at = Some(Position { file: file.id, offset: end });
+        for state in &mut self.streams {
+            state.stored_to.take_if(|stored| stored.file == start.file && stored.offset <= start.offset);
+        }
+        let record = match self.format {
+            Format::Container => self.parser.container(bytes),
+            Format::Plain => Some(self.parser.plain(bytes, self.time, file.modified)),
+        };
+        let Some(record) = record else {
+            outcome.unreadable_records += 1;
+            return;
+        };
+        self.time = record.time;
+        let state = &mut self.streams[record.stream as usize];
+        if state.stored_to.is_none() {
+            state.join(start, &record, batch);
+        }
+    }
+
+    fn end_partials(&mut self, batch: &mut Batch, which: impl Fn(&Partial) -> bool) {
+        for (state, stream) in self.streams.iter_mut().zip([Stream::Stdout, Stream::Stderr]) {
+            if let Some(partial) = state.partial.take_if(|partial| which(partial)) {
+                batch.push(cut(partial.time, stream, &partial.text));
+            }
+        }
+    }
+}
+
+impl StreamState {
+    fn join(&mut self, start: Position, record: &Record<'_>, batch: &mut Batch) {
+        if self.discarding {
+            self.discarding = record.partial;
+        } else if self.partial.is_none() && !record.partial {
+            batch.push(cut(record.time, record.stream, &record.text));
+        } else {
+            let partial = self.partial.get_or_insert_with(|| Partial { start, time: record.time, text: Vec::new() });
+            partial.text.extend_from_slice(&record.text);
+            if !record.partial || partial.text.len() > LINE_BYTES_MAX {
+                batch.push(cut(partial.time, record.stream, &partial.text));
+                (self.partial, self.discarding) = (None, record.partial);
+            }
+        }
+    }
+}
+
+/// A line of at most [`LINE_BYTES_MAX`], which does not end inside a character of UTF-8.
+fn cut(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
+    if text.len() <= LINE_BYTES_MAX {
+        return Line { time, stream, truncated: false, text };
+    }
+    let boundary = (LINE_BYTES_MAX - 3..=LINE_BYTES_MAX).rev().find(|&at| text[at] & 0xc0 != 0x80);
+    Line { time, stream, truncated: true, text: &text[..boundary.unwrap_or(LINE_BYTES_MAX)] }
+}
+
+/// A truncated file can begin like its copy; then the length tells them apart.
+fn index_of(files: &[LogFile], position: Position) -> Option<usize> {
+    let long_enough = files.iter().rposition(|file| file.id == position.file && file.len >= position.offset);
+    long_enough.or_else(|| files.iter().position(|file| file.id == position.file))
+}
+
+fn next_newline(file: &LogFile, from: u64, buffer: &mut Vec<u8>) -> io::Result<Option<u64>> {
+    for offset in (from..file.len).step_by(CHUNK_BYTES) {
+        read_at(&file.file, offset, CHUNK_BYTES, buffer)?;
+        if let Some(at) = memchr(b'\n', buffer) {
+            return Ok(Some(offset + at as u64));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,119 @@
+//! Appends to the last segment of a log, and compacts it.
+//!
+//! Lines are stored at once, so a quiet container makes many small blocks, which hardly compress. Compaction writes
+//! the segment again with those blocks merged. Lines keep their numbers.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use crate::block::{Batch, Decoder, Encoder, Place};
+use crate::files::{read_at, replace};
+use crate::segment::{Preamble, Segment, SegmentId};
+use crate::tail::Cursor;
+
+/// A block with less text is merged with its neighbours, up to `MERGED_BYTES`.
+const SMALL_BYTES: usize = 128 << 10;
+const MERGED_BYTES: usize = 384 << 10;
+/// A segment is compacted when it has this many new small blocks, and they are a quarter of it. So a byte is copied
+/// only a few times.
+const SMALL_BLOCKS_MAX: u64 = 256;
+
+pub(crate) struct Writer {
+    /// For the next segment: it has the newest source and cursor.
+    pub preamble: Preamble,
+    pub segment: Segment,
+    small_blocks: u64,
+    small_bytes: u64,
+}
+
+impl Writer {
+    pub fn new(preamble: Preamble, segment: Segment) -> Writer {
+        // The blocks of an earlier process count as small.
+        let small_blocks = segment.lines().min(2);
+        Writer { preamble, segment, small_blocks, small_bytes: 0 }
+    }
+
+    /// After an error, nothing has changed.
+    pub fn append(&mut self, directory: &Path, encoder: &mut Encoder, batch: &Batch, cursor: Cursor) -> io::Result<()> {
+        let segment = &mut self.segment;
+        let place = Place { first_line: segment.end_line, segment_span: segment.span.union(batch.span()), cursor };
+        let block = encoder.encode(batch, place)?;
+        let file = OpenOptions::new().write(true).open(segment.id.path(directory))?;
+        file.write_all_at(&block, segment.bytes).inspect_err(|_| drop(file.set_len(segment.bytes)))?;
+        segment.bytes += block.len() as u64;
+        segment.end_line += batch.len();
+        (segment.span, self.preamble.cursor) = (place.segment_span, cursor);
+        if batch.texts.len() < SMALL_BYTES {
+            self.small_blocks += 1;
+            self.small_bytes += block.len() as u64;
+        }
+        if self.small_blocks >= SMALL_BLOCKS_MAX && self.small_bytes >= segment.bytes / 4 {
+            self.compact(directory, encoder);
+        }
+        Ok(())
+    }
+
+    /// Compacts the segment and makes it durable. Until then, the runtime's file has the lines too.
+    pub fn seal(&mut self, directory: &Path, encoder: &mut Encoder) -> io::Result<()> {
+        if self.small_blocks > 1 {
+            self.compact(directory, encoder);
+        }
+        if self.segment.lines() == 0 {
+            return Ok(());
+        }
+        OpenOptions::new().write(true).open(self.segment.id.path(directory))?.sync_data()
+    }
+
+    /// Begins the next segment.
+    pub fn roll(&mut self, directory: &Path) -> io::Result<()> {
+        self.preamble.first_line = self.segment.end_line;
+        let id = SegmentId { number: self.segment.id.number + 1, ..self.segment.id };
+        self.segment = Segment::create(directory, id, &self.preamble)?;
+        (self.small_blocks, self.small_bytes) = (0, 0);
+        Ok(())
+    }
+
+    /// If the disk is full or a block is damaged, the segment stays as it is; that only costs space.
+    fn compact(&mut self, directory: &Path, encoder: &mut Encoder) {
+        (self.small_blocks, self.small_bytes) = (0, 0);
+        let mut len = 0;
+        let written = replace(&self.segment.id.path(directory), |file| {
+            copy_merged(&self.segment, directory, encoder, file)?;
+            len = file.metadata()?.len();
+            file.sync_data()
+        });
+        if written.is_ok() {
+            self.segment.bytes = len;
+        }
+    }
+}
+
+fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: &mut impl Write) -> io::Result<()> {
+    let damaged = || io::Error::from(io::ErrorKind::InvalidData);
+    let mut blocks = segment.blocks(directory)?;
+    let (mut bytes, mut decoder, mut batch, mut merged) =
+        (Vec::new(), Decoder::default(), Batch::default(), Batch::default());
+    read_at(&blocks.file, 0, segment.start as usize, &mut bytes)?;
+    out.write_all(&bytes)?;
+    let mut next_line = segment.first_line;
+    while next_line < segment.end_line {
+        let next = blocks.next_header()?.filter(|(_, header)| header.place.first_line == next_line);
+        let (offset, header) = next.ok_or_else(damaged)?;
+        next_line = header.end_line();
+        if merged.is_empty() && header.raw_bytes as usize >= SMALL_BYTES {
+            read_at(&blocks.file, offset, header.block_bytes() as usize, &mut bytes)?;
+            out.write_all(&bytes)?;
+            continue;
+        }
+        blocks.read_payload(offset, &header, &mut bytes)?;
+        decoder.decode(&header, &bytes, &mut batch).ok_or_else(damaged)?;
+        merged.append(&batch);
+        if merged.texts.len() >= MERGED_BYTES || next_line >= segment.end_line {
+            out.write_all(&encoder.encode(&merged, Place { first_line: next_line - merged.len(), ..header.place })?)?;
+            merged.clear();
+        }
+    }
+    Ok(())
+}

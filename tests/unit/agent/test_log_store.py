@@ -1,0 +1,147 @@
+"""Goal: the agent gives the log store the right sources and size, and serves its searches. Method: files in a temporary
+directory stand for a runtime's. The store's own rules are tested in rust/knarr-logs."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+
+import pytest
+from knarr.agent import AgentConfig
+from knarr.agent.log_store import search
+from knarr.agent.log_store.budget import budget
+from knarr.agent.log_store.collector import LogCollector
+from knarr.agent.log_store.search import LogSearches, TooManySearches
+from knarr.agent.log_store.sources import owners
+from knarr.agent.logs import normal_time
+from knarr.agent.pressure import THRESHOLDS, Seen
+from knarr.kits.log_query import LogQuery
+from knarr.kits.log_settings import LogSettings
+from polling import eventually
+
+GIB = 1 << 30
+POD = {"metadata": {"namespace": "shop", "name": "web", "uid": "u"}, "spec": {"containers": [{"name": "app"}]}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "expected"),
+    [
+        ("ReplicaSet", "web-5d9f", ("ReplicaSet/web-5d9f", "Deployment/web")),
+        ("ReplicaSet", "web", ("ReplicaSet/web",)),
+        ("Job", "backup-29970000", ("Job/backup-29970000", "CronJob/backup")),
+        ("Job", "backup-20261225", ("Job/backup-20261225",)),
+        ("StatefulSet", "db-5d9f", ("StatefulSet/db-5d9f",)),
+    ],
+)
+def test_the_workload_follows_from_the_name_of_the_controller(kind, name, expected):
+    references = [{"kind": "Other", "name": "x"}, {"kind": kind, "name": name, "controller": True}]
+    metadata = {"creationTimestamp": "2026-12-25T12:00:00Z", "labels": {"pod-template-hash": "5d9f"}}
+    assert owners(metadata | {"ownerReferences": references}) == expected
+    assert owners(metadata) == ()
+
+
+@pytest.mark.parametrize(
+    ("used", "available", "expected"),
+    [(0, 50 * GIB, 2 * GIB), (0, 17 * GIB, GIB), (2 * GIB, 15 * GIB, GIB), (2 * GIB, GIB, 16 << 20)],
+)
+def test_the_store_shrinks_before_the_disk_reaches_an_eviction_threshold(used, available, expected):
+    assert budget(2 * GIB, used, Seen(available, 100 * GIB), THRESHOLDS) == expected
+
+
+def config(tmp_path, logs):
+    return AgentConfig(kubeconfig=tmp_path, node_name="a", node_ip="127.0.0.1", data_dir=tmp_path, logs=logs)
+
+
+async def records(chunks):
+    return [json.loads(line) async for chunk in chunks for line in chunk.split(b"\n") if line]
+
+
+@pytest.fixture
+async def collector(tmp_path):
+    made = LogCollector(config(tmp_path, LogSettings()))
+    yield made
+    await made.close()
+
+
+def write(tmp_path, *lines):
+    path = tmp_path / "agent/logs/shop_web_u/app/0.log"
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a") as file:
+        file.writelines(f"{normal_time(time.time())} stdout F {line}\n" for line in lines)
+
+
+async def test_a_store_that_cannot_open_stops_no_pod_and_catches_up_later(collector, tmp_path):
+    write(tmp_path, "early")
+    (tmp_path / "agent/log-store").touch()
+    await collector.open()
+    await collector.expect(POD, "app", 0)
+    (only,) = await records(LogSearches(collector, "a").search(LogQuery()))
+    assert only["notice"]["message"].startswith("the log store is not open: File exists")
+
+    (tmp_path / "agent/log-store").unlink()
+    await collector.open()
+    await collector.remove_pod("u")
+    line, end = await records(LogSearches(collector, "a").search(LogQuery()))
+    assert (line["message"], end, collector.pod_directories()) == ("early", {"end": True}, {})
+    assert collector.metrics()["knarr_logs_stored_lines"] == 1
+
+
+async def test_a_node_that_collects_nothing_says_so_and_still_removes_files(tmp_path):
+    write(tmp_path, "line")
+    collector = LogCollector(config(tmp_path, LogSettings(collect=False)))
+    await collector.open()
+    await collector.remove_pod("u")
+    notice, end = await records(LogSearches(collector, "a").search(LogQuery()))
+    assert (notice["notice"]["reason"], end) == ("Disabled", {"end": True})
+    assert [path.name for path in (tmp_path / "agent").rglob("*")] == ["logs"]
+
+
+async def test_followers_leave_room_for_searches_until_they_are_too_many(collector, tmp_path, monkeypatch):
+    monkeypatch.setattr(search, "SEARCHES_MAX", 1)
+    monkeypatch.setattr(search, "FOLLOWERS_MAX", 1)
+    await collector.open()
+    await collector.expect(POD, "app", 0)
+    searches = LogSearches(collector, "a")
+    followers = []
+    for _ in range(2):
+        followers.append(searches.search(LogQuery(follow=True)))
+        assert await anext(chunk async for chunk in followers[-1] if chunk != b"\n") == b'{"caughtUp":true}\n'
+    with pytest.raises(TooManySearches):
+        searches.search(LogQuery())
+    await followers.pop().aclose()
+    write(tmp_path, "new")
+    assert (await records(searches.search(LogQuery())))[0]["message"] == "new"
+    assert json.loads(await anext(chunk async for chunk in followers[0] if chunk != b"\n"))["message"] == "new"
+    await followers[0].aclose()
+
+
+COLLECT = """
+import sys, pathlib
+from knarr._core import LogStore
+from knarr.agent.log_store.sources import LogSource
+root = pathlib.Path(sys.argv[1])
+store = LogStore(root / "agent/log-store", "a", 1 << 30, 86400)
+store.track(root / "agent/logs/shop_web_u/app/0.log", LogSource(namespace="shop", pod="web", uid="u"), True)
+store.start()
+sys.stdin.read()
+"""
+
+
+async def test_kill_9_while_collecting_loses_and_repeats_no_line(collector, tmp_path):
+    def stored_bytes():
+        return sum(path.stat().st_size for path in tmp_path.glob("agent/log-store/*.seg"))
+
+    lines = [f"{number} {'x' * 100}" for number in range(200_000)]
+    for start in range(0, len(lines), 50_000):
+        write(tmp_path, *lines[start : start + 50_000])
+        before = stored_bytes()
+        command = [sys.executable, "-c", COLLECT, tmp_path]
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as process:  # noqa: ASYNC220 - nothing else runs
+            eventually(lambda before=before: stored_bytes() > before + 2000, step=0.001)
+            process.kill()
+    await collector.open()
+    await collector.remove_pod("u")
+    *found, _ = await records(LogSearches(collector, "a").search(LogQuery()))
+    assert [record["message"] for record in found] == lines
