@@ -21,6 +21,7 @@ from knarr.apiserver.figures import store_metrics
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
+from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
@@ -100,6 +101,7 @@ class ApiServer:
         self.add_kinds(*kinds)
         self.gateway = _core.Gateway(self.machinery, **authn)
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
+        self.thread_shares = ThreadShares()
         self._streams: Streams | None = None
         self._streams_lock = threading.Lock()
         for route in cold:
@@ -272,7 +274,7 @@ class ApiServer:
 
     def add_route(self, route: Route) -> None:
         """Add a cold route. It replaces one with the same method and pattern."""
-        self.gateway.add_route(route.method, route.pattern, self.handler_of(route))
+        self.gateway.add_route(route.method, route.pattern, self.handler_of(route), authorizes=route.authorizes)
 
     def remove_route(self, route: Route) -> None:
         """Remove a cold route. Raises KeyError if it does not exist."""
@@ -299,7 +301,8 @@ class ApiServer:
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}
             except StatusError as error:
                 body = json.dumps(error.status(), separators=(",", ":")).encode() + b"\n"
-                answer = Response(error.code, body)
+                seconds = error.details.get("retryAfterSeconds")
+                answer = Response(error.code, body, headers={"retry-after": str(seconds)} if seconds else {})
             return answer.code, answer.content_type, answer.body, answer.headers
 
         return handle

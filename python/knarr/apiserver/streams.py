@@ -8,6 +8,7 @@ from collections import Counter
 from typing import Final, Protocol
 
 from knarr.apiserver.http import StreamedResponse, User
+from knarr.apiserver.shares import share_holder
 from knarr.errors import StatusError
 from knarr.kits.response_stream import Writer, pump
 from knarr.kits.tasks import TaskSet
@@ -16,7 +17,6 @@ USER_WEIGHT_MAX: Final = 512
 TOTAL_WEIGHT_MAX: Final = 4 * USER_WEIGHT_MAX
 STALL_SECONDS_MAX = 300.0
 """A stream that is not read holds resources on nodes, too."""
-_ACCOUNT: Final = "system:serviceaccount:"
 
 
 class Body(Writer, Protocol):
@@ -35,7 +35,7 @@ class Streams:
 
     def start(self, user: User, response: StreamedResponse, body: Body) -> None:
         """Write a response to its body in the background. Raises StatusError: 429 at a limit, 503 after `stop`."""
-        holder = _share_holder(user.name)
+        holder = share_holder(user.name)
         with self._lock:
             if self._stopped:
                 raise StatusError.unavailable("the server is stopping")
@@ -73,9 +73,3 @@ class Streams:
             with self._lock:
                 self._weights -= {holder: response.weight}
             body.end()
-
-
-def _share_holder(user: str) -> str:
-    """As in the gateway, the ServiceAccounts of a namespace other than kube-system count as one user."""
-    shared = user.startswith(_ACCOUNT) and not user.startswith(f"{_ACCOUNT}kube-system:")
-    return user.rpartition(":")[0] + ":" if shared else user

@@ -137,8 +137,10 @@ def pod_or_workload(resource: Resource, name: str) -> tuple[str, str]:
 async def search(http: HttpClient, query: LogQuery) -> AsyncGenerator[list[bytes] | LogNotice, None]:
     """Yields lists of encoded lines, and notices. Raises InputError, ApiError, and PartialResult at the end."""
     try:
-        LogQuery.parse(query.params())
         path = f"{SEARCH_PATH}?{urlencode(query.params(), quote_via=quote)}"
+        LogQuery.parse(query.params())
+    except UnicodeError:
+        raise InputError("the text of a search must be valid UTF-8") from None
     except ValueError as error:
         raise InputError(str(error)) from None
     unavailable: dict[str, None] = {}

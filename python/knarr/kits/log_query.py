@@ -25,6 +25,9 @@ _TEXTS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
+_PATTERN_CHARACTERS_MAX = 4096
+_FOLDED_CLASSES_MAX = 16  # to ignore case in a large class of characters, the compiler visits each of them
+_IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
 _TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)", re.ASCII)
 
 
@@ -61,8 +64,8 @@ class LogQuery:
     follow: bool = False
 
     @staticmethod
-    def parse(params: Iterable[tuple[str, str]]) -> LogQuery:
-        """The reverse of `params`. Raises ValueError with one line for the user."""
+    def parse(params: Iterable[tuple[str, str]], *, check: bool = True) -> LogQuery:
+        """The reverse of `params`. Raises ValueError with one line for the user. check: also call that method."""
         found: dict[str, Any] = {}
         where = []
         for name, value in params:
@@ -83,7 +86,8 @@ class LogQuery:
             else:
                 raise ValueError(f"unknown parameter {name!r}")
         query = LogQuery(**found, where=tuple(where))
-        query.check()
+        if check:
+            query.check()
         return query
 
     def check(self) -> None:
@@ -96,6 +100,10 @@ class LogQuery:
             raise ValueError("until cannot be combined with follow")
         if self.since is not None and self.until is not None and self.since > self.until:
             raise ValueError("since is later than until")
+        if len(self.grep) > _PATTERN_CHARACTERS_MAX:
+            raise ValueError(f"invalid pattern: it has more than {_PATTERN_CHARACTERS_MAX} characters")
+        if _IGNORE_CASE.search(self.grep) and len(_CLASS.findall(self.grep)) > _FOLDED_CLASSES_MAX:
+            raise ValueError(f"invalid pattern: it ignores case and has more than {_FOLDED_CLASSES_MAX} classes")
         self.compile()
 
     def compile(self) -> LogFilter:

@@ -1,0 +1,138 @@
+"""Goal: `logs` turns its flags into the right search, prints lines exactly to a pipe and safely to a terminal, and
+rejects what a search cannot do. Method: the command in this process, against a server with scripted nodes."""
+
+from __future__ import annotations
+
+import json
+import sys
+from dataclasses import replace
+
+import pytest
+from knarr.apiserver.routes.logs import ROUTES
+from knarr.kits.log_query import LogQuery, parse_time
+from knarr.kubectl.main import main
+from log_nodes import line, mock_cluster, stored
+
+TIME = "2026-01-31T10:00:01.000000000Z"
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with mock_cluster(tmp_path_factory.mktemp("logs")) as made:
+        yield made
+
+
+@pytest.fixture
+def logs(server, capsysbinary):
+    def run(arguments):
+        code = main(["logs", "--kubeconfig", str(server.cluster.kubeconfig), *arguments.split()], "knarr")
+        out, err = capsysbinary.readouterr()
+        return code, out, err.decode()
+
+    yield run
+    server.clear()
+
+
+@pytest.mark.parametrize(
+    ("arguments", "fields"),
+    [
+        ("web --history", {"pod": "web"}),
+        ("pod/web c --history", {"pod": "web", "container": "c"}),
+        ("deploy/web --history -c c --tail 5", {"workload": "Deployment/web", "container": "c", "tail": 5}),
+        ("-n shop --grep a|b --limit 3", {"namespace": "shop", "grep": "a|b", "limit": 3}),
+        ("--grep=", {}),
+        (
+            "-A -l a=b --where c=d,e --where f!=g",
+            {"namespace": "", "label_selector": "a=b", "where": ("c=d,e", "f!=g")},
+        ),
+        (f"--until {TIME} --since-time 1970-01-01T01:00:00.5+01:00", {"until": parse_time(TIME), "since": 5 * 10**8}),
+        ("--system --component agent --node a", {"namespace": "", "system": True, "component": "agent"}),
+    ],
+)
+def test_flags_become_the_query(server, logs, arguments, fields):
+    node = server.add("a", stored())
+    assert logs(arguments) == (0, b"", "No lines found.\n")
+    assert node.queries == [replace(LogQuery(namespace="default"), **fields)]
+
+
+@pytest.mark.parametrize("arguments", ["web", "-l a=b --since 1h", "web --history=false", "-n shop --since 2h"])
+def test_the_forms_of_kubectl_never_search(server, logs, arguments):
+    node = server.add("a", stored(line("a", 1)))
+    assert logs(arguments)[1] == b"" and not node.queries
+
+
+@pytest.mark.parametrize(
+    ("arguments", "printed"),
+    [
+        ("--history", "a1"),
+        ("--history --prefix --timestamps", f"[pod/web/c] {TIME} a1"),
+        ("-A --prefix", "[default/pod/web/c] a1"),
+        ("--system --prefix", "[node/a/agent] a1"),
+        ("-o json", line("a", 1).decode().rstrip()),
+    ],
+)
+def test_lines_are_printed_in_the_requested_form(server, logs, arguments, printed):
+    server.add("a", stored(line("a", 1, **({"component": "agent"} if "--system" in arguments else {}))))
+    assert logs(arguments) == (0, f"{printed}\n".encode(), "")
+
+
+def test_control_characters_are_exact_in_a_pipe_and_escaped_on_a_terminal(server, logs, monkeypatch):
+    text, notice = "\x1b[2J\r\t\x7f\x9bé", b'{"notice":{"reason":"Damaged","message":"\\u001b[2J\\n"}}\n'
+    server.add("a", stored(notice, line("a", 1, text, pod="p\x07"), line("a", 2, "\ufffd", messageBase64="mw==")))
+    warning = "Warning: node a: \\x1b[2J\\x0a\n"
+    assert logs("--history") == (0, text.encode() + b"\n\x9b\n", warning)
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    escaped = "[pod/p\\x07/c] \\x1b[2J\\x0d\t\\x7f\\x9bé\n[pod/web/c] \\x9b\n"
+    assert logs("--history --prefix") == (0, escaped.encode(), warning)
+    first = logs("-o json")[1].decode().split("\n")[0]
+    assert first.isprintable() and json.loads(first)["message"] == text
+
+
+def test_a_partial_result_fails_after_its_lines(server, logs):
+    server.add("a", stored(line("a", 1, truncated=True)))
+    server.register("b", "127.0.0.1", 1)
+    code, out, err = logs("--history")
+    assert (code, out) == (1, b"a1\n")
+    assert err.splitlines() == [
+        "Warning: node b: lines are missing: connection refused",
+        f"Warning: the line of pod/web/c at {TIME} was too long and is cut",
+        "error: the result is partial; unavailable nodes: b",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("web --history -p", "--previous cannot be used in a search"),
+        ("--grep a --limit-bytes 5", "--limit-bytes cannot be used in a search"),
+        ("--grep (", "invalid"),
+        ("--where level", "KEY=VALUE"),
+        ("-o yaml", "--output must be json"),
+        ("-o json --prefix", "cannot be used with --output json"),
+        ("--system -n shop", "--system cannot be used with"),
+        ("--component agent", "--component needs --system"),
+        ("--until 1h -f", "--until cannot be used with --follow"),
+        ("--until yesterday", "--until must be a time ago such as 2h"),
+        ("--history --since-time 2026-01-31", "--since-time must be"),
+        ("--since 1h --until 2h", "since is later than until"),
+        ("--limit 0", "--limit must be greater than 0"),
+        ("pod/ --history", "the name of the Pod is missing"),
+        ("service/web --history", "services own no pods"),
+        ("--node x", 'nodes "x" not found'),
+        ("-A --as joe", 'User "joe" cannot get resource "pods/log" in API group "" at the cluster scope'),
+    ],
+)
+def test_a_mistake_gets_one_line(logs, arguments, message):
+    code, out, err = logs(arguments)
+    assert (code, out, err.count("\n")) == (1, b"", 1) and message in err, err
+
+
+@pytest.mark.parametrize("arguments", ["--history", "--history --as joe"])
+def test_a_server_without_the_route_gets_one_line(server, logs, arguments):
+    """It responds with 404 to an administrator, and with 403 to others."""
+    server.cluster._server.remove_route(ROUTES[0])
+    try:
+        code, _, err = logs(arguments)
+    finally:
+        server.cluster._server.add_route(ROUTES[0])
+    assert (code, err.count("\n")) == (1, 1) and "this server cannot search logs" in err
