@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from knarr._core import LogFilter
 
 SEARCH_PATH = "/knarr/v1/logs"
+COMPONENTS = ("supervisor", "server", "controllers", "agent", "containerd")
 
 _TEXTS = {
     "namespace": "namespace",
@@ -96,6 +97,8 @@ class LogQuery:
             raise ValueError("knarr's own logs have no namespace, pod, container, labels or workload")
         if self.component and not self.system:
             raise ValueError("only knarr's own logs have a component")
+        if self.component not in ("", *COMPONENTS):
+            raise ValueError(f"unknown component {self.component!r}; the components are {', '.join(COMPONENTS)}")
         if self.follow and self.until is not None:
             raise ValueError("until cannot be combined with follow")
         if self.since is not None and self.until is not None and self.since > self.until:

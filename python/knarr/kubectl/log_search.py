@@ -8,7 +8,7 @@ from typing import Final
 
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, nanoseconds, pod_or_workload, search
 from knarr.client.wire import each
-from knarr.kits.log_query import LogQuery
+from knarr.kits.log_query import COMPONENTS, LogQuery
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.remote.streams import put
@@ -25,7 +25,7 @@ SEARCH_FLAGS: Final = (
     Flag("output", "Search, and print each line with its metadata: json.", short="o"),
     Flag("node", "Search only this node."),
     Flag("system", "Search knarr's own logs instead of those of containers.", default=False),
-    Flag("component", "With --system: supervisor, server, controllers, agent or containerd."),
+    Flag("component", f"With --system, only one of: {', '.join(COMPONENTS)}."),
 )
 _KUBECTL_ONLY: Final = (
     "all-containers",

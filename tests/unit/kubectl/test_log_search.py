@@ -111,6 +111,7 @@ def test_a_partial_result_fails_after_its_lines(server, logs):
         ("-o json --prefix", "cannot be used with --output json"),
         ("--system -n shop", "--system cannot be used with"),
         ("--component agent", "--component needs --system"),
+        ("--system --component agnet", "unknown component 'agnet'"),
         ("--until 1h -f", "--until cannot be used with --follow"),
         ("--until yesterday", "--until must be a time ago such as 2h"),
         ("--history --since-time 2026-01-31", "--since-time must be"),
