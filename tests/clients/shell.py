@@ -56,7 +56,8 @@ class Shell:
         real = shutil.which(kubectl)
         assert real, f"no kubectl at {kubectl}"
         (commands / "kubectl").symlink_to(real)
-        for name, script in (("eventually", EVENTUALLY), ("watching", WATCHING)):
+        kustomize = f'#!/bin/sh\nshift\nexec {shutil.which(KUBECTL)} kustomize "$@"\n'  # kubectl has it built in
+        for name, script in (("eventually", EVENTUALLY), ("watching", WATCHING), ("kustomize", kustomize)):
             (commands / name).write_text(script)
             (commands / name).chmod(0o755)
         kubeconfig = self.folder / "kubeconfig"

@@ -14,9 +14,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 from shell import Shell, awaits_controllers
 
-#: What knarr's own commands do not have.
-MISSING = ("kustomize",)
-FILES = [path for path in sorted((Path(__file__).parent / "transcripts").rglob("*.txt")) if path.stem not in MISSING]
+FILES = sorted((Path(__file__).parent / "transcripts").rglob("*.txt"))
 KNARR = Path(sys.executable).with_name("knarr")
 
 

@@ -14,13 +14,20 @@ from pathlib import Path
 
 from knarr import kubectl
 from knarr.cli.verbs import verb_names
+from knarr.kubectl import plugins
 
 
 def main() -> None:
     """Entry point of the script `knarr`."""
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
-    if name.startswith("kubectl") or kubectl.is_command(arguments):
+    if arguments[:1] == ["help"]:
+        arguments = [*arguments[1:], "--help"]
+    if not name.startswith("kubectl") and arguments[:1] == ["__complete"] and {*arguments[1:-1][:1]} & {*verb_names()}:
+        from knarr.cli.root import complete
+
+        return complete(arguments[1:-1], arguments[-1])
+    if name.startswith("kubectl") or _is_for_kubectl(arguments):
         write_utf8()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
         sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
@@ -29,13 +36,20 @@ def main() -> None:
     from knarr.cluster.refusal import Refusal, refused_by_machine
 
     try:
-        root(prog_name="knarr")
+        root(arguments, prog_name="knarr")
     except Refusal as refusal:
         print(refusal.text(), file=sys.stderr)
         sys.exit(1)
     except OSError as cause:  # the machine's refusal: a full disk, a missing permission
         print(refused_by_machine(cause).text(), file=sys.stderr)
         sys.exit(1)
+
+
+def _is_for_kubectl(arguments: list[str]) -> bool:
+    """One of its commands or plugins. knarr's own commands win over a plugin."""
+    return kubectl.is_command(arguments) or (
+        not {*arguments[:1]} & {*verb_names()} and plugins.find(arguments) is not None
+    )
 
 
 def local_kubeconfig() -> Path:

@@ -10,6 +10,8 @@ import click
 
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
+from knarr.kubectl.help import suggestions
+from knarr.kubectl.main import names as kubectl_names
 
 
 class Verbs(click.Group):
@@ -24,6 +26,18 @@ class Verbs(click.Group):
         command: click.Command = importlib.import_module(f"knarr.cli.verbs.{cmd_name}").command
         return command
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
+            near = suggestions(args[0], [*kubectl_names(), *verb_names()])
+            ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
+        return super().resolve_command(ctx, args)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        with formatter.section("kubectl's commands"):
+            formatter.write_text(", ".join(kubectl_names()))
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
@@ -36,4 +50,15 @@ class Verbs(click.Group):
 def root() -> None:
     """A cluster orchestrator that speaks the Kubernetes API.
 
-    kubectl's commands work, too: `knarr get pods`. `knarr options` lists them."""
+    kubectl's commands work, too: `knarr get pods`. `knarr help COMMAND` explains a command."""
+
+
+def complete(words: list[str], current: str) -> None:
+    """Print what may follow one of knarr's own commands, in the format of kubectl's completion."""
+    from click.shell_completion import ShellComplete
+
+    from knarr.kubectl.completion import written
+
+    items = ShellComplete(root, {}, "knarr", "").get_completions(words, current)
+    plain = [(item.value, (item.help or "").partition("\n")[0]) for item in items if item.type == "plain"]
+    print(written(plain, files=not plain))

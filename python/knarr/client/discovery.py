@@ -26,6 +26,7 @@ class Served:
     preferred: bool
     short_names: tuple[str, ...] = ()
     categories: tuple[str, ...] = ()
+    singular: str = ""
 
 
 async def discover(client: Client) -> tuple[list[Served], list[str]]:
@@ -58,6 +59,7 @@ def _served(group: str, version: str, entry: dict[str, Any], preferred: bool) ->
         preferred,
         tuple(entry.get("shortNames") or ()),
         tuple(entry.get("categories") or ()),
+        entry.get("singularResource") or "",
     )
 
 

@@ -73,8 +73,11 @@ class Connection:
         return replace(self, servers=servers)
 
 
-def load_kubeconfig(path: str | os.PathLike[str] | None = None, context: str = "") -> Connection:
-    """Read a kubeconfig. path None: the files in $KUBECONFIG, else ~/.kube/config. Raises ConfigError, OSError."""
+def load_kubeconfig(
+    path: str | os.PathLike[str] | None = None, context: str = "", *, cluster: str = "", user: str = ""
+) -> Connection:
+    """Read a kubeconfig. path None: the files in $KUBECONFIG, else ~/.kube/config. cluster, user: entries to use
+    instead of the context's. Raises ConfigError, OSError."""
     if path is not None:
         files = [Path(path)]
     else:
@@ -82,25 +85,29 @@ def load_kubeconfig(path: str | os.PathLike[str] | None = None, context: str = "
         files = [file for file in named if file.exists()] or named or [Path.home() / ".kube" / "config"]
     where = os.pathsep.join(map(str, files))
     try:
-        return _connection(_merge(files), context, where)
+        merged = _merge(files)
+        return _connection(merged, _context(merged, context, cluster, user, where), where)
     except (KeyError, TypeError, AttributeError, binascii.Error) as error:
         raise ConfigError(f"{where}: not a usable kubeconfig: {error!r}") from error
 
 
-def connect(path: str | os.PathLike[str] | None = None, context: str = "") -> Connection:
+def connect(
+    path: str | os.PathLike[str] | None = None, context: str = "", *, cluster: str = "", user: str = ""
+) -> Connection:
     """Connect like kubectl: use the given kubeconfig, $KUBECONFIG, ~/.kube/config, or the ServiceAccount of the current
     pod. Raises ConfigError, OSError."""
     default = Path.home() / ".kube" / "config"
-    if path is None and not context and not os.environ.get("KUBECONFIG") and not os.path.lexists(default):
+    is_named = bool(context or cluster or user)
+    if path is None and not is_named and not os.environ.get("KUBECONFIG") and not os.path.lexists(default):
         if os.environ.get("KUBERNETES_SERVICE_HOST"):
             return in_cluster()
         raise NoKubeconfigError(f"no kubeconfig: {default} does not exist; set KUBECONFIG or pass a kubeconfig")
     try:
-        return load_kubeconfig(path, context)
+        return load_kubeconfig(path, context, cluster=cluster, user=user)
     except FileNotFoundError as error:
         # like an empty file, a missing one in $KUBECONFIG selects no context
         listed = Path(error.filename) in map(Path, os.environ.get("KUBECONFIG", "").split(os.pathsep))
-        kind = NoContextError if listed and path is None and not context else ConfigError
+        kind = NoContextError if listed and path is None and not is_named else ConfigError
         raise kind(f"{error.filename}: no such file; pass another kubeconfig or set KUBECONFIG") from None
 
 
@@ -141,12 +148,17 @@ def _merge(files: list[Path]) -> Object:
     return merged
 
 
-def _connection(merged: Object, context: str, where: str) -> Connection:
-    context = context or merged["current-context"]
-    if not context:
+def _context(merged: Object, name: str, cluster: str, user: str, where: str) -> Object:
+    name = name or merged["current-context"]
+    if not name and not cluster:
         known = ", ".join(merged["contexts"]) or "none"
-        raise NoContextError(f"{where}: no current context; choose one of its contexts ({known})")
-    chosen = _named(merged, "contexts", context, where)
+        kind = ConfigError if user else NoContextError  # --server must not make it forget the user
+        raise kind(f"{where}: no current context; choose one of its contexts ({known})")
+    chosen = _named(merged, "contexts", name, where) if name else {}
+    return chosen | {field: value for field, value in (("cluster", cluster), ("user", user)) if value}
+
+
+def _connection(merged: Object, chosen: Object, where: str) -> Connection:
     cluster = _named(merged, "clusters", chosen["cluster"], where)
     user: Object = _named(merged, "users", chosen["user"], where) if chosen.get("user") else {"": Path()}
     if "auth-provider" in user:

@@ -57,7 +57,7 @@ def answer(
     """words: behind the command; the last one is not complete yet. path: the command's name, `rollout`, `status`. Also
     returns whether the name of a file may follow."""
     *before, current = words
-    flags = [*flags, *GLOBAL]
+    flags = [*flags, *(each for each in GLOBAL if all(own.name != each.name for own in flags))]
     flag, prefix = _open_flag(flags, before, current)
     if flag is None and current.startswith("-") and "--" not in before:
         return [(f"--{each.name}", each.help) for each in flags if f"--{each.name}".startswith(current)], False

@@ -62,14 +62,22 @@ class Flags:
     """The values of all flags of a command, as attributes: `--dry-run` is `dry_run`, and `--as` is `as_`."""
 
     def __init__(self, flags: Iterable[Flag]) -> None:
-        self._values: dict[str, Any] = {flag.name: flag.default for flag in flags}
+        self._declared = {flag.name: flag for flag in flags}
+        self._values: dict[str, Any] = {name: flag.default for name, flag in self._declared.items()}
         self._given: set[str] = set()
+        self.typed: list[tuple[str, str]] = []  # name and value, in the order of the command line
 
     def __getattr__(self, name: str) -> Any:
         try:
             return self._values[name.rstrip("_").replace("_", "-")]
         except KeyError:
             raise AttributeError(name) from None
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name in vars(self).get("_values", ()):
+            self._values[name] = value
+        else:
+            super().__setattr__(name, value)
 
     def __contains__(self, name: str) -> bool:
         """Whether the command has such a flag."""
@@ -79,8 +87,12 @@ class Flags:
         """The flags of a command that uses a common name for something else, such as --selector."""
         copy = Flags(())
         copy._values = {name: value for name, value in self._values.items() if name not in names}
-        copy._given = self._given - {*names}
+        copy._declared, copy._given = self._declared, self._given - {*names}
         return copy
+
+    def value_of(self, flag: Flag) -> Any:
+        """The value of this very flag; its default if the command has another flag of that name instead."""
+        return self._values[flag.name] if self._declared.get(flag.name) is flag else flag.default
 
     def is_given(self, name: str) -> bool:
         """Whether the command line has the flag, whatever its value."""
@@ -92,6 +104,7 @@ class Flags:
             value = self._values[flag.name] + value
         self._values[flag.name] = value
         self._given.add(flag.name)
+        self.typed.append((flag.name, text))
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,10 +137,13 @@ class Line:
 
 
 def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> Line:
-    """command: as the user called it (`kubectl get`), for messages. Raises UsageError."""
-    long = {flag.name: flag for flag in flags}
-    short = {flag.short: flag for flag in flags if flag.short}
-    values, words = Flags(flags), list[str]()
+    """command: as the user called it (`kubectl get`), for messages. Of two flags with one name, the first counts.
+    Raises UsageError."""
+    long: dict[str, Flag] = {}
+    for flag in flags:
+        long.setdefault(flag.name, flag)
+    short = {flag.short: flag for flag in long.values() if flag.short}
+    values, words = Flags(long.values()), list[str]()
     rest = list(arguments)
 
     def fail(why: str) -> UsageError:

@@ -11,16 +11,16 @@ import pkgutil
 import signal
 import sys
 from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
 from types import ModuleType
 from typing import Final
 
 from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
-from knarr.kubectl import commands
+from knarr.kubectl import commands, plugins
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, Several, UsageError, text
 from knarr.kubectl.flags import Flag, parse
+from knarr.kubectl.help import explain, suggestions
 from knarr.kubectl.session import GLOBAL, Fallback, Session
 
 _COMPLETE: Final = "__complete"
@@ -35,7 +35,7 @@ def names(package: ModuleType = commands) -> list[str]:
 
 def is_command(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is one of kubectl's commands."""
-    at = _command_at(arguments)
+    at = _command_at(arguments, commands)
     return at is not None and arguments[at] in (*names(), _COMPLETE)
 
 
@@ -67,9 +67,13 @@ def main(
 
 
 def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
+    if arguments[:1] == ["help"]:
+        arguments = [*arguments[1:], "--help"]
     names_, command, package = _taken(arguments)
     path = [program, *names_]
-    unknown = _command_at(arguments, command.flags if command else ())
+    unknown = _command_at(arguments, package, command.flags if command else ())
+    if names_ in ([], ["create"]) and unknown == 0:
+        plugins.run([*names_, *arguments])
     if package is not None and unknown is not None and (command is None or command.run is None):
         raise _unknown(arguments[unknown], path, package)
     if command is None or command.run is None:
@@ -81,7 +85,18 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
     if line.flags.help:
         return _explain(path, command, package)
     line.check_required(command.flags)
-    command.run(Session(line.flags, program, fallback), line)
+    if "kustomize" in line.flags and line.flags.kustomize:
+        from knarr.kubectl.resource.builder import use_kustomization
+
+        use_kustomization(line.flags)
+    session = Session(line.flags, program, fallback)
+    if "record" in line.flags and line.flags.record:
+        from knarr.kubectl.resource.mutation import change_cause
+
+        session.warn("Flag --record has been deprecated, --record will be removed in the future")
+        session.change_cause = change_cause(line)
+    command.run(session, line)
+    session.check_warnings()
 
 
 def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType | None]:
@@ -89,7 +104,7 @@ def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType 
     commands, if it may have some."""
     package: ModuleType | None = commands
     path, command = list[str](), None
-    while package is not None and (at := _command_at(arguments, command.flags if command else ())) is not None:
+    while package is not None and (at := _command_at(arguments, package, command.flags if command else ())) is not None:
         module = _find(package, arguments[at])
         if module is None:
             break
@@ -108,7 +123,7 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
     found: list[tuple[str, str]] = []
     files = False
     flags = command.flags if command else ()
-    if package is not None and _command_at([*before, current], flags) == len(before):
+    if package is not None and _command_at([*before, current], package, flags) == len(before):
         known = {name: _about(package, name) for name in names(package)} | ({} if path else dict(others))
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
@@ -121,18 +136,23 @@ def _about(package: ModuleType, name: str) -> str:
     return help_.partition(". ")[0].rstrip(".")
 
 
-def _command_at(arguments: Sequence[str], flags: Sequence[Flag] = ()) -> int | None:
+def _command_at(arguments: Sequence[str], package: ModuleType | None, flags: Sequence[Flag] = ()) -> int | None:
     """The position of the first word that is neither a flag nor the value of one. flags: those of the command so far,
-    so that `create -f deployment` creates what is in the file."""
-    known = [flag for flag in (*GLOBAL, *flags) if not flag.value_is_optional]
-    valued = {f"--{flag.name}" for flag in known} | {f"-{flag.short}" for flag in known if flag.short}
-    skip = False
+    so that `create -f deployment` creates what is in the file. Any other flag belongs to a later word, and takes a
+    value unless one of the package's commands follows: `-o wide get`, `-A get`."""
+    known = {name: flag for flag in (_HELP, *GLOBAL, *flags) for name in (f"--{flag.name}", f"-{flag.short}")}
+    previous = ""
     for at, word in enumerate(arguments):
         if word == "--":
             return None
-        if not skip and not word.startswith("-"):
+        if previous in known:
+            is_value = not known[previous].value_is_optional
+        else:
+            is_open = "=" not in previous and (previous.startswith("--") or len(previous) == 2)
+            is_value = is_open and not word.startswith("-") and (package is None or word not in names(package))
+        if not is_value and not word.startswith("-"):
             return at
-        skip = not skip and word in valued
+        previous = "" if is_value or word == "-" else word
     return None
 
 
@@ -158,31 +178,11 @@ def _module(package: ModuleType, name: str) -> ModuleType:
 def _unknown(word: str, path: list[str], package: ModuleType) -> UsageError:
     if len(path) > 1:
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
-    near = get_close_matches(word, names(package))
+    near = suggestions(word, names(package))
     hint = "".join(f"\n\t{name}" for name in near)
     said = f'unknown command "{word}" for "{" ".join(path)}"'
     return UsageError(f"{said}\n\nDid you mean this?{hint}\n" if near else said)
 
 
 def _explain(path: list[str], command: Command | None, package: ModuleType | None) -> None:
-    """Print the help of a command, or of all commands."""
-    print(command.help if command else "kubectl's commands, for any Kubernetes cluster.")
-    if package is not None:
-        print("\nCommands:")
-        print("\n".join(f"  {name:<16}{_about(package, name)}" for name in names(package)))
-    if command is not None and command.flags:
-        print("\nFlags:")
-        for flag in command.flags:
-            short = f"-{flag.short}, " if flag.short else "    "
-            default = "" if flag.default in ("", ()) else f" [default: {_written(flag)}]"
-            print(f"  {short}--{flag.name}\n        {flag.help}{default}")
-    usage = command.usage if command else "COMMAND"
-    print(f"\nUsage:\n  {' '.join(path)} {usage}")
-    if command is not None:
-        print("\nThe flags of all commands: " + ", ".join(f"--{flag.name}" for flag in GLOBAL))
-
-
-def _written(flag: Flag) -> str:
-    if isinstance(flag.default, float):
-        return f"{flag.default:g}s"
-    return str(flag.default).lower() if isinstance(flag.default, bool) else str(flag.default)
+    print(explain(path, command, {name: _about(package, name) for name in names(package)} if package else {}))

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 from knarr.client.discovery import Served, discover, named
 from knarr.client.errors import ApiError, of_status
-from knarr.client.http import HttpClient
+from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.wire import Blocking, Wire, each, finish
@@ -27,27 +27,37 @@ Object = dict[str, Any]
 
 JSON: Final = "application/json"
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
-PATCH_TYPES: Final = {
-    "json": "application/json-patch+json",
-    "merge": "application/merge-patch+json",
-    "strategic": "application/strategic-merge-patch+json",
-    "apply": "application/apply-patch+yaml",
-}
+#: The version of kubectl that these commands behave like.
+VERSION: Final = "v1.34.2"
+_REQUEST_LOG_LEVEL: Final = 6
 
 #: Flags of every command.
 GLOBAL: Final = (
     Flag("kubeconfig", "The kubeconfig to use."),
     Flag("context", "The context of the kubeconfig to use."),
+    Flag("cluster", "The cluster of the kubeconfig to use, instead of the context's."),
+    Flag("user", "The user of the kubeconfig to use, instead of the context's."),
     Flag("namespace", "The namespace to work in.", short="n"),
     Flag("server", "The URL of the API server.", short="s"),
     Flag("token", "A bearer token."),
+    Flag("username", "The name for basic authentication."),
+    Flag("password", "The password for basic authentication."),
+    Flag("client-certificate", "The file with the client certificate."),
+    Flag("client-key", "The file with the key of the client certificate."),
+    Flag("certificate-authority", "The file with the CA of the server's certificate."),
     Flag("as", "The user to impersonate."),
     Flag("as-group", "A group to impersonate; may be repeated.", default=()),
     Flag("as-uid", "The UID to impersonate."),
     Flag("insecure-skip-tls-verify", "Do not check the server's certificate.", default=False),
     Flag("tls-server-name", "The name that the server's certificate must have."),
     Flag("request-timeout", "How long to wait for one response. 0: as long as it takes.", default="0"),
+    Flag("v", "From 6 on, log each request to standard error.", default=0, short="v"),
+    Flag("warnings-as-errors", "Fail if the server sends a warning.", default=False),
+    Flag("match-server-version", f"Fail unless the server's version is {VERSION}.", default=False),
+    Flag("cache-dir", "Has no effect: nothing is cached."),
+    Flag("disable-compression", "Has no effect: responses are never compressed.", default=False),
 )
+_GLOBAL_BY_NAME: Final = {flag.name: flag for flag in GLOBAL}
 
 
 #: Returns a kubeconfig that may be missing.
@@ -78,6 +88,8 @@ class Session:
         self.flags = flags
         self.program = program
         self._fallback = fallback
+        self._warnings = 0
+        self.change_cause = ""  # with --record: the command line
 
     # ---- the server ----
 
@@ -100,8 +112,9 @@ class Session:
     def connection(self) -> Connection:
         flags = self.flags
         path = flags.kubeconfig or None
+        names = {name: self._global(name) for name in ("cluster", "user")}
         try:
-            found = connect(path, flags.context)
+            found = connect(path, flags.context, **names)
         except NoContextError as error:
             if flags.server:
                 found = Connection((flags.server,))
@@ -111,6 +124,7 @@ class Session:
                 found = connect(own)
         if flags.token:
             found = found.with_token(flags.token)
+        found = self._with_credentials(found)
         return replace(
             found,
             servers=(flags.server.rstrip("/"),) if flags.server else found.servers,
@@ -120,13 +134,42 @@ class Session:
             headers=impersonating(found.headers, flags.as_, flags.as_uid, flags.as_group),
         )
 
+    def _global(self, name: str) -> Any:
+        """The value of a global flag. A command's own flag may hide it, as in `create rolebinding --user`."""
+        return self.flags.value_of(_GLOBAL_BY_NAME[name])
+
+    def _with_credentials(self, connection: Connection) -> Connection:
+        certificate, key, ca = map(self._global, ("client-certificate", "client-key", "certificate-authority"))
+        if bool(certificate) != bool(key):
+            raise CommandError("--client-certificate and --client-key must be specified together")
+        if ca and self.flags.insecure_skip_tls_verify:
+            raise CommandError("specifying a root certificates file with the insecure flag is not allowed")
+        if username := self._global("username"):
+            if self.flags.token:
+                raise CommandError("more than one authentication method found; found [token basicAuth]")
+            connection = replace(connection.with_token(""), basic=f"{username}:{self._global('password')}")
+        if certificate:
+            pair = Path(certificate).read_bytes(), Path(key).read_bytes()
+            connection = replace(connection, certificate=pair[0], key=pair[1], files=(certificate, key), exec=None)
+        return replace(connection, ca=Path(ca).read_bytes(), insecure=False) if ca else connection
+
     @cached_property
     def http(self) -> HttpClient:
-        return self.client(Blocking())
+        client = self.client(Blocking())
+        if self._global("match-server-version"):
+            version = finish(client.call("GET", "/version"))["gitVersion"]
+            if version.partition("+")[0] != VERSION:
+                raise CommandError(f"server version ({version}) differs from client version ({VERSION})")
+        return client
 
     def client(self, wire: Wire | None = None) -> HttpClient:
         """A new client. wire None: for commands that do several things at once, with asyncio."""
-        return HttpClient(self.connection, user_agent="kubectl/v1.34 (knarr)", field_manager="kubectl", wire=wire)
+        client = HttpClient(self.connection, user_agent="kubectl/v1.34 (knarr)", field_manager="kubectl", wire=wire)
+        if self._global("v") >= _REQUEST_LOG_LEVEL:
+            from knarr.kubectl.request_log import RequestLog
+
+            client.wire = RequestLog(client.wire, self.connection.servers[0], self.warn)
+        return client
 
     @property
     def namespace(self) -> str:
@@ -138,7 +181,13 @@ class Session:
             return finish(work)
         finally:
             for warning in self.http.transport.warnings():
+                self._warnings += 1
                 self.warn(f"Warning: {warning}")
+
+    def check_warnings(self) -> None:
+        """Raises CommandError with --warnings-as-errors, if the server has sent some."""
+        if self._warnings and self._global("warnings-as-errors"):
+            raise CommandError(f"{self._warnings} warning{'s' if self._warnings > 1 else ''} received")
 
     def ask(
         self,

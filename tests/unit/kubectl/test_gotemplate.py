@@ -20,7 +20,7 @@ POD: dict[str, Any] = {
     [
         ("{{.kind}}/{{.metadata.name}}", "Pod/web"),
         ("{{.absent}} {{.absent.too}}", "<no value> <no value>"),
-        ("{{.spec.replicas}} {{.metadata.generation}} {{.spec.paused}}", "3 1e+06 false"),
+        ("{{.spec.replicas}} {{.metadata.generation}} {{.spec.paused}}", "3 1000000 false"),
         ("{{.metadata.labels}}", "map[a:1 b:2]"),
         ("{{range .spec.containers}}{{.name}} {{end}}", "c d "),
         ("{{range $i, $c := .spec.containers}}{{$i}}={{$c.name}} {{end}}", "0=c 1=d "),
@@ -35,10 +35,11 @@ POD: dict[str, Any] = {
         ("{{len .spec.containers}} {{(index .spec.containers 1).name}}", "2 d"),
         ('{{index .metadata.labels "a" | printf "%s-%03d" }}', "1-%!d(MISSING)"),
         (
-            '{{printf "%5s|%-5s|%q|%.1f|%v" "a" "b" .kind .spec.replicas .spec.containers}}',
-            '    a|b    |"Pod"|3.0|[map[name:c] map[name:d]]',
+            '{{printf "%5s|%-5s|%q|%d|%v" "a" "b" .kind .spec.replicas .spec.containers}}',
+            '    a|b    |"Pod"|3|[map[name:c] map[name:d]]',
         ),
         ("{{eq .spec.replicas 3.0}} {{and 1 0}} {{or 0 `x`}} {{not .absent}}", "true 0 x true"),
+        ("{{eq .spec.replicas 3}} {{gt .spec.replicas 1}}", "true true"),
         ("{{lt 1 2}} {{ge 1 2}} {{ne .kind `Pod`}} {{eq .kind `a` `Pod`}}", "true false false true"),
         ("{{.data.password | base64decode}}", "hidden"),
         ("{{exists .spec.containers 1 `name`}} {{exists . `x` `y`}}", "true false"),
@@ -60,8 +61,8 @@ def test_text(template: str, expected: str) -> None:
         ("{{end}}", "1: unexpected {{end}}"),
         ("{{.kind.x}}", '1:7: executing "output" at <.kind.x>: can\'t evaluate field x in type interface {}'),
         (
-            "{{eq .spec.replicas 3}}",
-            '1:2: executing "output" at <eq .spec.replicas 3>: error calling eq: incompatible types for comparison',
+            "{{eq .spec.replicas `3`}}",
+            '1:2: executing "output" at <eq .spec.replicas `3`>: error calling eq: incompatible types for comparison',
         ),
     ],
 )

@@ -8,10 +8,11 @@ from knarr.client.discovery import Served
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
+from knarr.kubectl.printers.output import encoded
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
-_FORMATS: Final = ("", "name", "wide")
+_FORMATS: Final = ("", "json", "name", "wide", "yaml")
 _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]
 
 
@@ -30,6 +31,15 @@ def _resources(session: Session, line: Line) -> None:
     found.sort(key=lambda each: (_first_key(each, flags.sort_by), each.resource.plural))
     if flags.output == "name":
         session.say("".join(f"{each.resource.group_resource}\n" for each in found), end="")
+        return
+    if flags.output in ("json", "yaml"):
+        listed = {
+            "kind": "APIResourceList",
+            "apiVersion": "v1",
+            "groupVersion": "",
+            "resources": list(map(_entry, found)),
+        }
+        session.say(encoded(listed, flags.output, sort=False), end="")
         return
     wide = flags.output == "wide"
     rows = [] if flags.no_headers else [_HEAD + (["VERBS", "CATEGORIES"] if wide else [])]
@@ -50,6 +60,16 @@ def _first_key(each: Served, sort_by: str) -> str:
     return {"name": each.resource.plural, "kind": each.resource.kind}.get(sort_by, each.resource.group)
 
 
+def _entry(each: Served) -> dict[str, object]:
+    """An APIResource."""
+    resource = each.resource
+    names = {"name": resource.plural, "singularName": each.singular, "namespaced": resource.namespaced}
+    group = {"group": resource.group} if resource.group else {}
+    lists = {"verbs": each.verbs, "shortNames": each.short_names, "categories": each.categories}
+    kind = {"version": resource.version, "kind": resource.kind}
+    return {**names, **group, **kind, **{name: list(values) for name, values in lists.items() if values}}
+
+
 def _row(each: Served, *, wide: bool) -> list[str]:
     resource = each.resource
     scope = str(resource.namespaced).lower()
@@ -62,13 +82,14 @@ COMMAND = Command(
     help="List the kinds that the server has.",
     run=_resources,
     flags=(
-        Flag("output", "wide: with verbs and categories; name: names only.", short="o"),
+        Flag("output", "wide: with verbs and categories; name: names only; json; yaml.", short="o"),
         Flag("api-group", "Only kinds of this group; '' is the group of pods."),
         Flag("namespaced", "Only kinds whose objects are in a namespace; false: the others.", default=True),
         Flag("verbs", "Only kinds with all of these verbs.", default=(), commas=True),
         Flag("categories", "Only kinds in all of these categories.", default=(), commas=True),
         Flag("sort-by", "name or kind, instead of the group."),
         Flag("no-headers", "Print a table without its first line.", default=False),
+        Flag("show-managed-fields", "Has no effect: the list has none.", default=False),
         Flag("cached", "Allow an old list. There is none, so the server is always asked.", default=False),
     ),
 )

@@ -11,7 +11,7 @@ from knarr.kubectl.session import Session
 _BASH: Final = r"""# bash completion for NAME. To load it: source <(NAME completion bash)
 
 _NAME_complete() {
-    local line=${COMP_LINE:0:COMP_POINT} last=${COMP_WORDS[COMP_CWORD]} words current prefix found word
+    local line=${COMP_LINE:0:COMP_POINT} last=${COMP_WORDS[COMP_CWORD]} words current prefix found word program
     read -ra words <<< "$line"
     [[ $line == *[[:space:]] ]] && words+=("")
     current=${words[${#words[@]}-1]}
@@ -19,7 +19,8 @@ _NAME_complete() {
     [[ $last == [=:] ]] && last=""
     prefix=${current%"$last"}
     COMPREPLY=()
-    found=$("${words[0]}" __complete "${words[@]:1}" 2> /dev/null) || return
+    program=$(type -P -- "${words[0]}") || program=NAME  # an alias is no program
+    found=$("$program" __complete "${words[@]:1}" 2> /dev/null) || return
     while IFS=$'\t' read -r word _; do
         case $word in
             :0) ;;
@@ -30,6 +31,9 @@ _NAME_complete() {
     # a format such as jsonpath= goes on
     [[ ${#COMPREPLY[@]} == 1 && ${COMPREPLY[0]} == *= ]] && compopt -o nospace 2> /dev/null
 }
+
+# the name that kubectl's manual uses for an alias: complete -o default -F __start_NAME k
+__start_NAME() { _NAME_complete; }
 
 complete -o default -F _NAME_complete NAME
 """

@@ -14,10 +14,10 @@ from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.debug import PROFILES, Wanted, copied, ephemeral, may_lack_rights, node_pod
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
-from knarr.kubectl.resource.builder import Item
+from knarr.kubectl.resource.builder import FILENAME, Item
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.pods import CONTAINER, lookup
+from knarr.kubectl.workloads.pods import CONTAINER, named_or_in_files
 
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"
 _KEEP: Final = ("labels", "annotations", "liveness", "readiness", "startup", "init-containers")
@@ -28,8 +28,7 @@ def _debug(session: Session, line: Line) -> None:
     flags = line.flags
     wanted = _wanted(flags, line.after_dash)
     _check(session, line, wanted)
-    for word in line.before_dash:
-        item = lookup(session, word)
+    for item in named_or_in_files(session, line.before_dash):
         kind = item.object["kind"]
         if kind == "Node":
             pod, container = _on_node(session, wanted, item.place.name)
@@ -93,7 +92,7 @@ def _check(session: Session, line: Line, wanted: Wanted) -> None:
             raise CommandError("you must specify --image when not using --copy-to.")
     if flags.image and not is_reference(flags.image):
         raise CommandError(f'invalid image name "{flags.image}": invalid reference format')
-    if not line.before_dash:
+    if not line.before_dash and not flags.filename:
         raise CommandError("NAME or filename is required for debug")
     if flags.image_pull_policy not in _PULL_POLICIES:
         raise CommandError(f"invalid image pull policy: {flags.image_pull_policy}")
@@ -216,6 +215,7 @@ COMMAND = Command(
     flags=(
         Flag("image", "The image of the new container."),
         CONTAINER,
+        FILENAME,
         STDIN,
         TTY,
         QUIET,

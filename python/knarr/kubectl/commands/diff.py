@@ -155,5 +155,6 @@ COMMAND = Command(
         Flag("force-conflicts", "With --server-side: take fields from their owners.", default=False),
         Flag("show-managed-fields", "Also compare managedFields.", default=False),
         *PRUNE,
+        Flag("concurrency", "Has no effect: objects are compared one after the other.", default=1),
     ),
 )

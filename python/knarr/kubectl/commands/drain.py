@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.drain.evictions import PODS, daemon_set_of, remove, verdict
+from knarr.kubectl.drain.evictions import daemon_set_of, is_overdue, remove, verdict
 from knarr.kubectl.drain.nodes import mark, nodes, say
 from knarr.kubectl.errors import CommandError, Several
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, dry_run
-from knarr.kubectl.resource.builder import SELECTOR
+from knarr.kubectl.resource.builder import SELECTOR, pages
 from knarr.kubectl.selectors import label_selector
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.session import Object, Place, Session
 
 
 def _drain(session: Session, line: Line) -> None:
@@ -63,11 +63,12 @@ def _empty(session: Session, node: str, flags: Flags) -> list[Exception]:
 def _choose(session: Session, node: str, flags: Flags) -> tuple[list[Object], list[str], list[str]]:
     """The pods to remove, the warnings, and the errors. Raises ApiError."""
     query = {"fieldSelector": f"spec.nodeName={node}", "labelSelector": flags.pod_selector}
+    lists = pages(session, Place(session.kind("pods")), flags, **query)
     check = daemon_set_of(session)
     chosen = []
     warnings: dict[str, list[str]] = {}
     errors: dict[str, list[str]] = {}
-    for pod in session.get(PODS.path(), query)["items"]:
+    for pod in (pod for page in lists for pod in page["items"] or [] if not is_overdue(pod, flags)):
         found = verdict(pod, flags, check)
         chosen += [pod] if found.remove else []
         for said, messages in ((found.warning, warnings), (found.error, errors)):
@@ -102,6 +103,8 @@ COMMAND = Command(
         Flag("delete-emptydir-data", "Also delete pods whose emptyDir volumes will be lost.", default=False),
         Flag("grace-period", "How many seconds a pod has to stop. Negative: as the pod says.", default=-1),
         Flag("timeout", "How long to wait. 0: as long as it takes.", default=0.0),
+        Flag("skip-wait-for-delete-timeout", "Ignore pods that are this many seconds overdue. 0: none.", default=0),
+        Flag("chunk-size", "How many pods to request at once. 0: all.", default=500),
         Flag("pod-selector", "Only the pods with these labels."),
         Flag("disable-eviction", "Delete the pods, even if a PodDisruptionBudget forbids it.", default=False),
     ),

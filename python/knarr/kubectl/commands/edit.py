@@ -9,7 +9,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.editor import CHANGED, edit, without_managed_fields
+from knarr.kubectl.resource.editor import CHANGED, LINE_ENDINGS, edit, without_managed_fields
 from knarr.kubectl.resource.mutation import (
     SAVE_CONFIG,
     SUBRESOURCE,
@@ -54,6 +54,7 @@ COMMAND = Command(
         *PRINT,
         *FILES,
         VALIDATE,
+        LINE_ENDINGS,
         SAVE_CONFIG,
         SUBRESOURCE,
         field_manager("kubectl-edit"),

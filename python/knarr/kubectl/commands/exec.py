@@ -6,8 +6,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, execute
+from knarr.kubectl.resource.builder import FILENAME
 from knarr.kubectl.session import Session
-from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, lookup, pod_of, running_timeout
+from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, named_or_in_files, pod_of, running_timeout
 
 
 def _exec(session: Session, line: Line) -> None:
@@ -16,11 +17,14 @@ def _exec(session: Session, line: Line) -> None:
         raise line.misused("exec [POD] [COMMAND] is not supported anymore. Use exec [POD] -- [COMMAND] instead")
     if flags.pod_running_timeout <= 0:
         raise line.misused("--pod-running-timeout must be higher than zero")
-    if not line.before_dash:
+    if not line.before_dash and not flags.filename:
         raise CommandError("pod, type/name or --filename must be specified")
     if not line.after_dash:
         raise CommandError("you must specify at least one command for the container")
-    pod = pod_of(session, lookup(session, line.words[0]), flags.pod_running_timeout)
+    items = list(named_or_in_files(session, line.before_dash[:1]))
+    if len(items) != 1:
+        raise CommandError("cannot exec into multiple objects at a time" if items else "the file has no objects")
+    pod = pod_of(session, items[0], flags.pod_running_timeout)
     container = container_to_use(pod.object, flags.container, None if flags.quiet else session.warn)
     command = line.after_dash
     execute(session, pod.place, container, command, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
@@ -30,5 +34,5 @@ COMMAND = Command(
     usage="(POD | TYPE/NAME) [-c CONTAINER] [flags] -- COMMAND [ARGUMENT...]",
     help="Run a command in a container. Its exit code becomes that of this command.",
     run=_exec,
-    flags=(CONTAINER, STDIN, TTY, QUIET, running_timeout(60.0)),
+    flags=(CONTAINER, FILENAME, STDIN, TTY, QUIET, running_timeout(60.0)),
 )

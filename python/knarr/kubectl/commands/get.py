@@ -13,8 +13,18 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, Printer, formatted
-from knarr.kubectl.printers.table import Rows
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, find, pages, typed
+from knarr.kubectl.printers.table import Rows, as_table
+from knarr.kubectl.resource.builder import (
+    ALL_NAMESPACES,
+    FIELD_SELECTOR,
+    FILES,
+    SELECTOR,
+    Item,
+    find,
+    get,
+    pages,
+    typed,
+)
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
 _FORMATS: Final = (
@@ -89,7 +99,8 @@ def _raw(session: Session, line: Line) -> None:
 def _tables(session: Session, targets: Sequence[Place]) -> None:
     """Everything is fetched first, because a name has its kind if there are several of them."""
     flags = session.flags
-    found, errors = _found(session, targets, accept=TABLE)
+    responses, errors = _found(session, targets, accept=TABLE if flags.server_print else JSON)
+    found = [(target, as_table(response)) for target, response in responses]
     several = len({target.served for target, _ in found}) > 1
     printed, separate, last, rows = False, False, None, None
     for target, table in found:
@@ -121,7 +132,7 @@ def _found(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[
         try:
             if target.name:
                 query.pop("limit", None)
-                found.append((target, session.get(target.path(flags.subresource), query, accept=accept)))
+                found.append((target, get(session, target, flags.subresource, query, accept)))
             else:
                 found += [(target, page) for page in pages(session, target, flags, accept=accept, **query)]
         except ApiError as error:
@@ -155,7 +166,8 @@ COMMAND = Command(
     help="Print objects. A table shows the most important fields; -o json and -o yaml show everything.",
     run=_get,
     flags=(
-        *PRINT,
+        Flag("output", f"The output format: {', '.join(_FORMATS)}.", short="o"),
+        *(flag for flag in PRINT if flag.name != "output"),
         *FILES,
         SELECTOR,
         FIELD_SELECTOR,
@@ -171,6 +183,7 @@ COMMAND = Command(
         Flag("ignore-not-found", "A missing object is no error.", default=False),
         Flag("chunk-size", "How many objects to request at once. 0: all.", default=_PAGE),
         Flag("subresource", "Print this subresource: status, scale, resize."),
+        Flag("server-print", "Use the server's columns. false: only name and age.", default=True),
         Flag("raw", "Print the response to a GET of this path."),
     ),
 )

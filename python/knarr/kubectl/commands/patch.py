@@ -7,6 +7,7 @@ from typing import Any
 from knarr.client.documents import documents as documents_in
 from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError
+from knarr.client.http import PATCH_TYPES
 from knarr.codec import YamlError, json_loads
 from knarr.kubectl import merging
 from knarr.kubectl.apply.create_patch import same
@@ -17,7 +18,7 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
 from knarr.kubectl.resource.mutation import SUBRESOURCE, field_manager, query
-from knarr.kubectl.session import PATCH_TYPES, Object, Session
+from knarr.kubectl.session import Object, Session
 
 _TYPES = ("json", "merge", "strategic")
 _UNSUPPORTED = 415

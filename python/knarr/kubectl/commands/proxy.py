@@ -18,6 +18,8 @@ def _proxy(session: Session, line: Line) -> None:
     from knarr.kubectl.proxy.upstream import Upstream
 
     flags = line.flags
+    if flags.unix_socket and flags.is_given("port"):
+        raise CommandError("cannot set --unix-socket and --port at the same time")
     files = Path(flags.www) if flags.www else None
     if files is not None and not files.is_dir():
         raise CommandError(f"--www: {files} is not a folder")
@@ -44,7 +46,7 @@ def _proxy(session: Session, line: Line) -> None:
             files=files,
             static_prefix=_prefix(flags.www_prefix),
         )
-        await run(server, flags.address, flags.port, started)
+        await run(server, flags.address, flags.port, started, flags.unix_socket)
 
     asyncio.run(serve())
 
@@ -60,6 +62,7 @@ COMMAND = Command(
     flags=(
         Flag("port", "The port to listen on. 0: any free one.", default=8001, short="p"),
         Flag("address", "The IP address to listen on.", "127.0.0.1"),
+        Flag("unix-socket", "Listen on this Unix socket, which only you may use, instead of a port.", short="u"),
         Flag("api-prefix", "Where the API begins.", "/"),
         Flag("www", "Also serve the files of this folder.", short="w"),
         Flag("www-prefix", "Where the files of --www begin.", "/static/", short="P"),

@@ -10,7 +10,16 @@ from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, Item, manifests
 from knarr.kubectl.resource.delete import DELETE, How, delete, wait
-from knarr.kubectl.resource.mutation import SAVE_CONFIG, SUBRESOURCE, VALIDATE, field_manager, query, saved, sourced
+from knarr.kubectl.resource.mutation import (
+    RECORD,
+    SAVE_CONFIG,
+    SUBRESOURCE,
+    VALIDATE,
+    field_manager,
+    query,
+    saved,
+    sourced,
+)
 from knarr.kubectl.session import Object, Place, Session
 
 _GONE = 300.0  # how long --force waits for a deletion, in seconds
@@ -95,10 +104,12 @@ COMMAND = Command(
         DRY_RUN,
         VALIDATE,
         SAVE_CONFIG,
+        RECORD,
         SUBRESOURCE,
         field_manager("kubectl-replace"),
         Flag("force", "Delete the objects and create them anew.", default=False),
         *DELETE,
+        Flag("wait", "Has no effect: --force always waits until the objects are gone.", default=False),
         raw.RAW,
     ),
 )

@@ -12,10 +12,8 @@ from knarr.codec import yaml_dump
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.session import Object, Session
+from knarr.kubectl.session import VERSION, Object, Session
 
-#: The version of kubectl that these commands behave like.
-_VERSION: Final = "v1.34.2"
 _KUSTOMIZE: Final = "v5.7.1"
 _SKEW_MAX: Final = 1  # minor versions between client and server
 
@@ -39,7 +37,7 @@ def _version(session: Session, line: Line) -> None:
     elif flags.output == "yaml":
         session.say(yaml_dump(versions))
     else:
-        session.say(f"Client Version: {_VERSION}\nKustomize Version: {_KUSTOMIZE}")
+        session.say(f"Client Version: {VERSION}\nKustomize Version: {_KUSTOMIZE}")
         if server:
             session.say(f"Server Version: {server['gitVersion']}")
     if failure:
@@ -50,12 +48,12 @@ def _version(session: Session, line: Line) -> None:
 
 def _client() -> Object:
     """As a program in Go would say it."""
-    major, minor, _ = _VERSION.removeprefix("v").split(".")
+    major, minor, _ = VERSION.removeprefix("v").split(".")
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     return {
         "major": major,
         "minor": minor,
-        "gitVersion": _VERSION,
+        "gitVersion": VERSION,
         "gitCommit": "",
         "gitTreeState": "",
         "buildDate": "",
@@ -66,7 +64,7 @@ def _client() -> Object:
 
 
 def _warn(session: Session, server: Object) -> None:
-    ours = [int(part) for part in _VERSION.removeprefix("v").split(".")[:2]]
+    ours = [int(part) for part in VERSION.removeprefix("v").split(".")[:2]]
     theirs = [int(part) for part in server["gitVersion"].removeprefix("v").split(".")[:2]]
     if ours[0] != theirs[0] or abs(ours[1] - theirs[1]) > _SKEW_MAX:
         said = f"client ({ours[0]}.{ours[1]}) and server ({theirs[0]}.{theirs[1]})"

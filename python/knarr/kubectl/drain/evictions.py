@@ -8,16 +8,17 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.protocol import Resource
+from knarr.client.workloads import PODS
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import dry_run
 from knarr.kubectl.session import Object, Session
 
-PODS: Final = Resource("", "v1", "pods", "Pod")
 DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
@@ -45,6 +46,12 @@ def verdict(pod: Object, flags: Flags, daemon_set: Check) -> Verdict:
         if not found.remove:
             break
     return found
+
+
+def is_overdue(pod: Object, flags: Flags) -> bool:
+    """Whether a pod should have been gone for so long that nobody waits for it. Its node may be dead."""
+    deadline, seconds = pod["metadata"].get("deletionTimestamp"), flags.skip_wait_for_delete_timeout
+    return bool(seconds > 0 and deadline and time.time() - datetime.fromisoformat(deadline).timestamp() > seconds)
 
 
 def daemon_set_of(session: Session) -> Check:
@@ -167,13 +174,13 @@ def _remaining(session: Session, pods: list[Object], operation: str) -> list[Obj
     for pod in pods:
         meta = pod["metadata"]
         try:
-            exists = session.get(PODS.path(meta["namespace"], meta["name"]))["metadata"]["uid"] == meta["uid"]
+            current = session.get(PODS.path(meta["namespace"], meta["name"]))
         except NotFound:
-            exists = False
-        if exists:
-            remaining.append(pod)
-        else:
+            current = None
+        if current is None or current["metadata"]["uid"] != meta["uid"]:
             session.say(f"pod/{meta['name']} {operation}")
+        elif not is_overdue(current, session.flags):
+            remaining.append(pod)
     return remaining
 
 

@@ -1,7 +1,6 @@
 """Go's templates, as far as they make sense with JSON: `{{range .items}}{{.metadata.name}} {{end}}`.
 
-parse() reads a template into a tree of nodes, which `Template.text` runs. As in kubectl, all numbers of the data are
-floats, so `{{if eq .spec.replicas 3.0}}` works and `3` does not.
+parse() reads a template into a tree of nodes, which `Template.text` runs.
 
 Source: Go's text/template, and cli-runtime `pkg/printers/template.go` for `exists` and `base64decode`.
 """
@@ -56,7 +55,7 @@ class Template:
 
     def text(self, data: Any) -> str:
         """Raises TemplateError."""
-        state = nodes.State(self._templates, self._allow_missing, [("$", _floats(data))])
+        state = nodes.State(self._templates, self._allow_missing, [("$", data)])
         try:
             state.run(self._nodes, state.variables[0][1])
         except nodes.Failure as error:
@@ -64,17 +63,6 @@ class Template:
             column = error.at - (self.source.rfind("\n", 0, error.at) + 1)
             raise TemplateError(f'{line}:{column}: executing "output" at <{error.text}>: {error.why}') from None
         return "".join(state.out)
-
-
-def _floats(value: Any) -> Any:
-    match value:
-        case dict():
-            return {key: _floats(each) for key, each in value.items()}
-        case list():
-            return [_floats(each) for each in value]
-        case int() if not isinstance(value, bool):
-            return float(value)
-    return value
 
 
 # ---- the parser ----

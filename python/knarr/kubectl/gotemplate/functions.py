@@ -24,12 +24,18 @@ def is_true(value: Any) -> bool:
     return value is not MISSING and bool(value)
 
 
+def _check_comparable(left: Any, right: Any) -> None:
+    """Unlike Go, this compares an integer with a float: earlier releases required `eq .spec.replicas 3.0`."""
+    if type(left) is not type(right) and {type(left), type(right)} != {int, float}:
+        raise FunctionError("incompatible types for comparison")
+
+
 def _equal(first: Any, *others: Any) -> bool:
     if not others:
         raise FunctionError("missing argument for comparison")
     for other in others:
-        if first is not None and other is not None and type(first) is not type(other):
-            raise FunctionError("incompatible types for comparison")
+        if first is not None and other is not None:
+            _check_comparable(first, other)
         if isinstance(first, dict | list) and isinstance(other, dict | list):
             raise FunctionError(f"non-comparable type {plain(first)}: {type_name(first)}")
         if first == other:
@@ -40,8 +46,7 @@ def _equal(first: Any, *others: Any) -> bool:
 def _less(left: Any, right: Any) -> bool:
     if any(value is None or isinstance(value, dict | list) for value in (left, right)):
         raise FunctionError("invalid type for comparison")
-    if type(left) is not type(right):
-        raise FunctionError("incompatible types for comparison")
+    _check_comparable(left, right)
     if isinstance(left, bool):
         raise FunctionError("invalid type for comparison")
     return bool(left < right)

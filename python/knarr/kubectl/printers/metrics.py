@@ -15,6 +15,7 @@ from knarr.kubectl.session import Object, Params, Session
 
 SORT_BY: Final = Flag("sort-by", "Sort by cpu or memory, the largest first, instead of by name.")
 NO_HEADERS: Final = Flag("no-headers", "Print the table without its first line.", default=False)
+PROTOBUF: Final = Flag("use-protocol-buffers", "Has no effect: metrics are requested as JSON.", default=True)
 
 _GROUP: Final = "metrics.k8s.io"
 _VERSION: Final = f"{_GROUP}/v1beta1"

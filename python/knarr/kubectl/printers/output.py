@@ -67,7 +67,7 @@ def printer(session: Session, operation: str) -> Printer:
 def formatted(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
     """For every other format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
     CommandError."""
-    name, _, argument = output.partition("=")
+    name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
     if name not in allowed:
         formats = ",".join(sorted(allowed))
         raise CommandError(

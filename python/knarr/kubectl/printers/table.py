@@ -12,6 +12,20 @@ from knarr.kubectl.printers.tabwriter import Table, visible
 from knarr.kubectl.session import Object, Place, Session
 
 
+def as_table(response: Object) -> Object:
+    """The server's table, or one with name and age for an object or a list."""
+    if "rows" in response or response.get("kind") == "Table":
+        return response
+    from knarr.kubectl.describe.values import age
+
+    items = response["items"] or [] if "items" in response else [response]
+    rows = [
+        {"cells": [item["metadata"]["name"], age(item["metadata"].get("creationTimestamp"))], "object": item}
+        for item in items
+    ]
+    return {"columnDefinitions": [{"name": "Name", "format": "name"}, {"name": "Age"}], "rows": rows}
+
+
 class Rows:
     """Tables for objects of one kind. with_kind: print `pod/web` instead of `web`."""
 

@@ -14,7 +14,7 @@ from knarr.kits.gofmt import ordered
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of
-from knarr.kubectl.printers.table import Rows
+from knarr.kubectl.printers.table import Rows, as_table
 from knarr.kubectl.resource.builder import pages, selectors
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
@@ -31,7 +31,7 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
         session.warn(f"warning: {ignored}")
     if len({target.served for target in targets}) > 1:
         raise CommandError("you may only specify a single resource type")
-    accept = TABLE if printer is None else JSON
+    accept = TABLE if printer is None and flags.server_print else JSON
     try:
         found = [(target, page) for target in targets for page in _current(session, target, accept)]
     except NotFound:
@@ -79,7 +79,7 @@ def _changes(session: Session, target: Place, last: Object, accept: str) -> Iter
 
 def _tables(session: Session, target: Place) -> Show:
     rows = Rows(session, target, with_kind=session.flags.show_kind)
-    return lambda table, event: session.say(rows.text(table, event), end="")
+    return lambda table, event: session.say(rows.text(as_table(table), event), end="")
 
 
 def _events(session: Session, printer: Callable[[Object], None]) -> Show:

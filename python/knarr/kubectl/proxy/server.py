@@ -12,6 +12,7 @@ Source: kubectl `pkg/proxy/proxy_server.go`.
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -248,9 +249,17 @@ def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: st
     _say(writer, HTTPStatus.OK, [("Content-Type", kind)], body, send_body=method != "HEAD")
 
 
-async def run(server: Server, address: str, port: int, started: Callable[[str], None]) -> None:
+async def run(server: Server, address: str, port: int, started: Callable[[str], None], unix_socket: str = "") -> None:
     """Serve until cancelled. port 0: any free one. started: gets `127.0.0.1:8001`. Raises OSError."""
-    listener = await asyncio.start_server(server.serve, address, port, limit=_HEAD_BYTES_MAX)
-    host, bound = listener.sockets[0].getsockname()[:2]
-    started(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
+    if unix_socket:
+        mask = os.umask(0o077)
+        try:
+            listener = await asyncio.start_unix_server(server.serve, unix_socket, limit=_HEAD_BYTES_MAX)
+        finally:
+            os.umask(mask)
+        started(unix_socket)
+    else:
+        listener = await asyncio.start_server(server.serve, address, port, limit=_HEAD_BYTES_MAX)
+        host, bound = listener.sockets[0].getsockname()[:2]
+        started(f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}")
     await listener.serve_forever()

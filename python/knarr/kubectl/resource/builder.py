@@ -14,15 +14,21 @@ from knarr.client.discovery import Served
 from knarr.client.documents import SUFFIXES, flatten, manifest_files
 from knarr.client.documents import documents as read_documents
 from knarr.client.errors import ApiError, BadRequest, NotFound
+from knarr.client.protocol import Resource
 from knarr.codec import YamlError
 from knarr.kubectl.errors import CommandError, Several, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.labels import matches
-from knarr.kubectl.session import JSON, Object, Place, Session
+from knarr.kubectl.resource.mutation import record_cause
+from knarr.kubectl.session import JSON, Object, Params, Place, Session
 
+FILENAME: Final = Flag(
+    "filename", "Files, directories or URLs with the objects; - is standard input.", (), "f", commas=True
+)
 FILES: Final = (
-    Flag("filename", "Files, folders or URLs with the objects; - is standard input.", (), "f", commas=True),
-    Flag("recursive", "Also read the folders within the folder of -f.", default=False, short="R"),
+    FILENAME,
+    Flag("recursive", "Also read the directories within the directory of -f.", default=False, short="R"),
+    Flag("kustomize", "A directory with a kustomization, instead of -f.", short="k"),
 )
 SELECTOR: Final = Flag("selector", "Only objects with these labels: 'a=b,c in (d,e),!f'.", short="l")
 FIELD_SELECTOR: Final = Flag("field-selector", "Only objects with these fields: 'metadata.name=a'.")
@@ -30,6 +36,7 @@ ALL: Final = Flag("all", "All objects of the kinds in the namespace.", default=F
 ALL_NAMESPACES: Final = Flag("all-namespaces", "Objects of all namespaces.", default=False, short="A")
 
 _JSON_TYPES: Final = {bool: "bool", int: "number", float: "number", str: "string", list: "array", dict: "object"}
+_NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 MISSING: Final = """You must provide one or more resources by argument or filename.
 Example resource specifications include:
    '-f rsrc.yaml'
@@ -114,6 +121,15 @@ def _of_category(session: Session, word: str) -> list[str]:
 # ---- in files ----
 
 
+def use_kustomization(flags: Flags) -> None:
+    """Let the directory of -k stand for that of -f, so that only `documents` has to tell them apart."""
+    if flags.filename:
+        raise CommandError("only one of -f or -k can be specified")
+    if flags.recursive:
+        raise CommandError("the -k flag can't be used with -f or -R")
+    flags.filename = (flags.kustomize,)
+
+
 def manifests(
     session: Session, flags: Flags, errors: list[Exception] | None = None, *, local: bool = False
 ) -> Iterator[Item]:
@@ -131,7 +147,14 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
     """The same objects as they are written, each with its file. Needs no server. A selector of the command counts for
     their labels."""
     selector = flags.selector if "selector" in flags else ""
-    for source, data in [file for name in flags.filename for file in _files(session, name, flags.recursive)]:
+    if "kustomize" in flags and flags.kustomize:
+        from knarr.kubectl.resource.kustomize import build
+
+        files = [(flags.kustomize, build(flags.kustomize))]
+    else:
+        recursive = "recursive" in flags and flags.recursive
+        files = [file for name in flags.filename for file in _files(session, name, recursive)]
+    for source, data in files:
         try:
             for document in read_documents(data, lines_per_document=True):
                 if "validate" in flags and flags.validate not in ("false", "ignore"):
@@ -223,6 +246,7 @@ def _located(session: Session, item: Object, source: str, *, local: bool) -> Ite
                 f"\"{session.flags.namespace}\". You must pass '--namespace={namespace}' to perform this operation."
             )
         meta["namespace"] = namespace
+    record_cause(session, item)
     return Item(Place(kind, namespace, meta.get("name") or ""), item, source)
 
 
@@ -297,8 +321,26 @@ def fetch(session: Session, place: Place, flags: Flags) -> list[Item]:
     """The current state of an object, or of all selected objects. Raises ApiError."""
     if place.name:
         subresource = flags.subresource if "subresource" in flags else ""
-        return [Item(place, session.get(place.path(subresource)))]
+        return [Item(place, get(session, place, subresource))]
     return [_item(place.served, each, page) for page in pages(session, place, flags) for each in page["items"] or []]
+
+
+def get(
+    session: Session, place: Place, subresource: str = "", query: Params | None = None, accept: str = JSON
+) -> Object:
+    """One object. If it is missing because its namespace is, the error says so. Raises ApiError."""
+    try:
+        item: Object = session.get(place.path(subresource), query, accept=accept)
+    except NotFound:
+        if place.namespace not in ("", "default"):
+            try:
+                session.get(_NAMESPACES.path(name=place.namespace))
+            except NotFound:
+                raise
+            except ApiError:  # a user may not be allowed to read it
+                pass
+        raise
+    return item
 
 
 def pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, **query: str) -> Iterator[Object]:

@@ -13,10 +13,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError, Invalid, NotFound
 from knarr.codec import YamlError, yaml_load_all
 from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.errors import CommandError, Exit
+from knarr.kubectl.flags import Flag
 from knarr.kubectl.printers.output import encoded
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.session import Object, Place, Session
@@ -27,6 +29,7 @@ _HEAD: Final = """\
 # reopened with the relevant failures.
 #
 """
+LINE_ENDINGS: Final = Flag("windows-line-endings", "End the lines in the editor with CRLF.", default=False)
 CHANGED: Final = "At least one of apiVersion, kind and name was changed"
 _SHELL_SIGNS: Final = "\"'\\"
 
@@ -45,8 +48,9 @@ Submit = Callable[[Item, Object], None]
 CommandError."""
 
 
-def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _HEAD) -> None:
-    """Open an editor with the objects, and submit what has changed. Raises CommandError, Exit."""
+def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _HEAD, *, creates: bool = False) -> None:
+    """Open an editor with the objects, and submit what has changed. creates: there is one object, which does not
+    exist yet, so its name may change. Raises CommandError, Exit."""
     output = "json" if session.flags.output == "json" else "yaml"
     shown = [without_managed_fields(item.object) for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
@@ -68,7 +72,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
                 if _equal(original, text):
                     path.unlink()
                     return session.warn("Edit cancelled, no changes made.")
-                _submit_all(session, items, documents, submit, results)
+                _submit_all(session, items, documents, submit, results, creates)
         except (CommandError, ApiError):
             session.warn(f'A copy of your changes has been stored to "{path}"')
             raise
@@ -112,10 +116,10 @@ def _parsed(text: str, place: Place, results: _Results, session: Session) -> lis
 
 
 def _submit_all(
-    session: Session, items: Sequence[Item], documents: list[Object], submit: Submit, results: _Results
+    session: Session, items: Sequence[Item], documents: list[Object], submit: Submit, results: _Results, creates: bool
 ) -> None:
     for document in documents:
-        item = next((item for item in items if _identity(item.object) == _identity(document)), None)
+        item = next((item for item in items if creates or _identity(item.object) == _identity(document)), None)
         if item is None:
             raise CommandError(CHANGED)
         try:
@@ -169,8 +173,8 @@ def _without_comments(text: str) -> str:
 
 def _launch(session: Session, text: str, suffix: str) -> tuple[str, Path]:
     """Open an editor with a new file. Returns the changed text and the file. Raises CommandError."""
-    with tempfile.NamedTemporaryFile("w", prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
-        file.write(text)
+    with tempfile.NamedTemporaryFile(prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
+        file.write((text.replace("\n", "\r\n") if session.flags.windows_line_endings else text).encode())
     command = os.environ.get("KUBE_EDITOR") or os.environ.get("EDITOR") or "vi"
     if " " in command and any(sign in command for sign in _SHELL_SIGNS):
         words = [os.environ.get("SHELL") or "/bin/bash", "-c", f'{command} "{file.name}"']
@@ -183,4 +187,4 @@ def _launch(session: Session, text: str, suffix: str) -> tuple[str, Path]:
     except subprocess.CalledProcessError:
         raise CommandError(f'there was a problem with the editor "{command}"') from None
     path = Path(file.name)
-    return path.read_text(), path
+    return to_utf8(path.read_bytes()).decode(errors="replace").replace("\r\n", "\n"), path

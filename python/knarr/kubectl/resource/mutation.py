@@ -9,14 +9,17 @@ from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.codec import json_dumps
 from knarr.kits.gofmt import ordered
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Flag, Flags
+from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import dry_run
-from knarr.kubectl.session import Object, Place
+from knarr.kubectl.session import Object, Place, Session
 
 VALIDATE: Final = Flag(
     "validate", "What to do about unknown fields: strict (refuse), warn or ignore.", "strict", bare="strict"
 )
 SAVE_CONFIG: Final = Flag("save-config", "Remember this configuration in the object, for `apply`.", default=False)
+RECORD: Final = Flag(
+    "record", "Deprecated. Store this command in the annotation kubernetes.io/change-cause.", default=False
+)
 SUBRESOURCE: Final = Flag("subresource", "Change this subresource: status, scale, resize.")
 
 #: The annotation with the configuration that was applied last.
@@ -42,6 +45,18 @@ def query(flags: Flags) -> dict[str, str]:
     if "dry-run" in flags and dry_run(flags) == "server":
         found["dryRun"] = "All"
     return found
+
+
+def change_cause(line: Line) -> str:
+    """The command line for --record. It lacks the values of credentials."""
+    flags = (f"--{name}={'CLASSIFIED' if name in ('password', 'token') else text}" for name, text in line.flags.typed)
+    return " ".join([line.command, *line.words, *flags])
+
+
+def record_cause(session: Session, item: Object) -> None:
+    if session.change_cause:
+        meta = item["metadata"]
+        meta["annotations"] = (meta.get("annotations") or {}) | {"kubernetes.io/change-cause": session.change_cause}
 
 
 def sourced(error: Exception, verb: str, source: str) -> Exception:

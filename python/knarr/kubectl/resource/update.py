@@ -14,10 +14,10 @@ from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import made_printer
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, name_of
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find
-from knarr.kubectl.resource.mutation import field_manager, query
-from knarr.kubectl.session import Object, Place, Session
+from knarr.kubectl.resource.mutation import RECORD, field_manager, query, record_cause
+from knarr.kubectl.session import Object, Session
 
 #: Flags of every `set` command.
 SET: Final = (
@@ -26,6 +26,7 @@ SET: Final = (
     ALL,
     SELECTOR,
     DRY_RUN,
+    RECORD,
     field_manager("kubectl-set"),
     Flag("local", "Only change and print the objects in the files of -f, without a server.", default=False),
 )
@@ -86,8 +87,9 @@ def set_fields(
         try:
             change(after)
         except CommandError as error:
-            errors.append(CommandError(_blamed(place, error)))
+            errors.append(CommandError(_blamed(f"{place.served.resource.plural}/{place.name}", error)))
             continue
+        record_cause(session, after)
         patch = difference(before, after)
         if not patch and not always:
             continue
@@ -104,16 +106,23 @@ def set_fields(
 def _set_local(session: Session, flags: Flags, resources: list[str], change: Change, show: Printer) -> None:
     if resources or not flags.filename:
         raise CommandError(_LOCAL)
+    errors: list[Exception] = []
     for _, item in documents(session, flags):
         before = deepcopy(item)
-        change(item)
+        try:
+            change(item)
+        except CommandError as error:
+            errors.append(CommandError(_blamed(name_of(item), error)))
+            continue
+        record_cause(session, item)
         if item != before:
             show(item)
+    raise_all(errors)
 
 
-def _blamed(place: Place, error: CommandError) -> str:
+def _blamed(name: str, error: CommandError) -> str:
     said = str(error)
-    return said if said.startswith("error: ") else f"error: {place.served.resource.plural}/{place.name} {said}"
+    return said if said.startswith("error: ") else f"error: {name} {said}"
 
 
 # ---- pods ----

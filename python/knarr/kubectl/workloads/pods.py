@@ -5,13 +5,13 @@ Source: kubectl `pkg/polymorphichelpers`, `pkg/util/podutils`, `pkg/cmd/util/pod
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from knarr.client.workloads import Order, by_activity, default_container, selected_pods, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.resource.builder import Item, places
+from knarr.kubectl.resource.builder import Item, get, manifests, places
 from knarr.kubectl.session import Object, Place, Session
 
 CONTAINER: Final = Flag("container", "The container, if the pod has several.", short="c")
@@ -32,7 +32,17 @@ def container_to_use(pod: Object, name: str, tell: Callable[[str], None] | None)
 def lookup(session: Session, word: str) -> Item:
     """The object that a word names: `web` is a pod, `deployment/web` is not. Raises CommandError, ApiError."""
     place = places(session, Line(Flags(()), [word if "/" in word else f"pods/{word}"]))[0]
-    return Item(place, session.get(place.path()))
+    return Item(place, get(session, place))
+
+
+def named_or_in_files(session: Session, words: Sequence[str]) -> Iterator[Item]:
+    """The objects that the words name, or those of -f. Raises CommandError, ApiError."""
+    if words and session.flags.filename:
+        raise CommandError(
+            "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"
+        )
+    yield from (lookup(session, word) for word in words)
+    yield from (Item(item.place, get(session, item.place)) for item in manifests(session, session.flags))
 
 
 def pod_of(session: Session, item: Item, timeout: float) -> Item:

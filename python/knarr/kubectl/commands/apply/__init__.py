@@ -23,6 +23,7 @@ from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests
 from knarr.kubectl.resource.delete import DELETE, How, remove, wait
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
+    RECORD,
     SUBRESOURCE,
     VALIDATE,
     compact,
@@ -88,6 +89,7 @@ def _run(session: Session, line: Line) -> None:
 def _check(flags: Flags) -> None:
     how = dry_run(flags)
     rules = (
+        (not flags.overwrite, "--overwrite=false is not supported: use --server-side, which reports conflicts"),
         (flags.force_conflicts and not flags.server_side, "--force-conflicts only works with --server-side"),
         (
             how == "client" and flags.server_side,
@@ -229,10 +231,13 @@ def _prune(session: Session, items: list[Item], results: list[Object], kinds: li
     namespaces |= {flags.namespace} if flags.namespace else set()
     uids = {result["metadata"].get("uid", "") for result in results}
     show = printer(session, "pruned")
+    pruned = []
     for item in stale(session, kinds, sorted(namespaces), uids):
         if how.dry != "client":
-            remove(session, item.place, how)
+            pruned.append((item.place, remove(session, item.place, how)))
         show(item.object)
+    if flags.wait and how.dry == "none":
+        wait(session, pruned, flags.timeout)
 
 
 COMMAND = Command(
@@ -253,5 +258,11 @@ COMMAND = Command(
         Flag("force", "Delete and create an object if it cannot be changed.", default=False),
         *DELETE,
         *PRUNE,
+        Flag("wait", "With --prune: wait until the pruned objects are gone.", default=False),
+        Flag(
+            "overwrite", "Overwrite what others have changed in the same fields. Only true is supported.", default=True
+        ),
+        Flag("openapi-patch", "Has no effect: patches follow the built-in types of Kubernetes.", default=True),
+        RECORD,
     ),
 )

@@ -11,7 +11,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.editor import edit
+from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
 from knarr.kubectl.resource.mutation import LAST_APPLIED, VALIDATE, compact, field_manager, last_applied, query
 from knarr.kubectl.session import Object, Session
 
@@ -50,5 +50,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE/NAME | -f FILE) [flags]",
     help="Change the remembered configuration in an editor.",
     run=_edit,
-    flags=(*PRINT, *FILES, VALIDATE, field_manager("kubectl-client-side-apply")),
+    flags=(*PRINT, *FILES, VALIDATE, LINE_ENDINGS, field_manager("kubectl-client-side-apply")),
 )

@@ -26,6 +26,8 @@ def _view(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
         raise line.misused(f"unexpected arguments: [{' '.join(line.words)}]")
+    if not flags.merge and not flags.kubeconfig:
+        raise CommandError("if merge==false a precise file must be specified")
     config = Kubeconfigs(session)
     show = formatted(session, flags.output or "yaml", sort=False)
     if flags.minify:
@@ -77,6 +79,7 @@ COMMAND = Command(
         *PRINT,
         Flag("raw", "Print certificates and secrets, too.", default=False),
         Flag("flatten", "Print the content of certificate files instead of their names.", default=False),
+        Flag("merge", "Merge all kubeconfigs. false: show only that of --kubeconfig.", default=True),
         Flag("minify", "Print only what the current context uses.", default=False),
     ),
 )

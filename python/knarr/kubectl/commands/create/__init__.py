@@ -5,13 +5,14 @@ from __future__ import annotations
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
-from knarr.kubectl.flags import Line
+from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource import raw
-from knarr.kubectl.resource.builder import FILES, SELECTOR, manifests
-from knarr.kubectl.resource.mutation import query, saved, sourced
-from knarr.kubectl.session import Session
+from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
+from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
+from knarr.kubectl.resource.mutation import RECORD, query, saved, sourced
+from knarr.kubectl.session import Object, Place, Session
 
 
 def _create(session: Session, line: Line) -> None:
@@ -26,17 +27,21 @@ def _create(session: Session, line: Line) -> None:
     how, parameters = dry_run(flags), query(flags)
     errors: list[Exception] = []
     count = 0
-    for place, item, source in manifests(session, flags, errors):
+
+    def create(original: Item, item: Object) -> None:
+        place = Place(session.kind_of(item), (item.get("metadata") or {}).get("namespace") or original.place.namespace)
         item = saved(item, flags)
-        if how != "client":
-            path = place.served.resource.path(place.namespace)
-            try:
-                item = session.ask("POST", path, parameters, item)
-            except ApiError as error:
-                errors.append(sourced(error, "creating", source))
-                continue
+        show(item if how == "client" else session.ask("POST", place.path(), parameters, item))
+
+    for each in manifests(session, flags, errors):
         count += 1
-        show(item)
+        try:
+            if flags.edit:
+                edit(session, [each], create, creates=True)
+            else:
+                create(each, each.object)
+        except ApiError as error:
+            errors.append(sourced(error, "creating", each.source))
     raise_all(errors)
     if not count:
         raise CommandError("no objects passed to create")
@@ -46,5 +51,13 @@ COMMAND = Command(
     usage="-f FILE [flags]",
     help="Create the objects in files. The commands below make objects without a file.",
     run=_create,
-    flags=(*FILES, SELECTOR, *CREATE, raw.RAW),
+    flags=(
+        *FILES,
+        SELECTOR,
+        *CREATE,
+        raw.RAW,
+        RECORD,
+        LINE_ENDINGS,
+        Flag("edit", "Open each object in an editor first.", default=False),
+    ),
 )

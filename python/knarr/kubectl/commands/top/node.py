@@ -6,7 +6,7 @@ from knarr.codec import Quantity
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.metrics import NO_HEADERS, SORT_BY, Usage, cells, check, measured, order, used
+from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SORT_BY, Usage, cells, check, measured, order, used
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import SELECTOR
 from knarr.kubectl.session import Session
@@ -54,6 +54,7 @@ COMMAND = Command(
         SELECTOR,
         SORT_BY,
         NO_HEADERS,
+        PROTOBUF,
         Flag("show-capacity", "Compare with all that the node has, not with what pods can get.", default=False),
     ),
     aliases=("nodes", "no"),

@@ -8,7 +8,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import duration, parsed
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.metrics import NO_HEADERS, SORT_BY, cells, check, measured, order, used
+from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SORT_BY, cells, check, measured, order, used
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
 from knarr.kubectl.session import Object, Params, Session
@@ -78,6 +78,7 @@ COMMAND = Command(
         ALL_NAMESPACES,
         SORT_BY,
         NO_HEADERS,
+        PROTOBUF,
         Flag("containers", "Show each container.", default=False),
         Flag("sum", "Add a line with the total.", default=False),
     ),

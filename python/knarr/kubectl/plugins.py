@@ -1,0 +1,34 @@
+"""kubectl's plugins: the program `kubectl-a-b` on the PATH is the command `a b`.
+
+Source: kubectl `pkg/cmd/cmd.go`, HandlePluginCommand.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Sequence
+from itertools import takewhile
+from typing import Final
+
+PREFIX: Final = "kubectl-"
+
+
+def find(arguments: Sequence[str]) -> list[str] | None:
+    """The plugin with the longest matching name, followed by its arguments."""
+    import shutil
+
+    words = [word.replace("-", "_") for word in takewhile(lambda word: not word.startswith("-"), arguments)]
+    shortest = 2 if words[:1] == ["create"] else 1  # a plugin may add to `create`, but not replace it
+    for count in range(len(words), shortest - 1, -1):
+        name = PREFIX + "-".join(words[:count])
+        if os.sep not in name and (program := shutil.which(name)):
+            return [program, *arguments[count:]]
+    return None
+
+
+def run(arguments: Sequence[str]) -> None:
+    """Replace this process with the plugin. Returns if there is none. Raises OSError."""
+    if command := find(arguments):
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the plugin would inherit that
+        os.execv(command[0], command)

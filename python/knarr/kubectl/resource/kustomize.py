@@ -1,0 +1,28 @@
+"""Builds a kustomization with the program kustomize, which kubectl has built in."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Sequence
+from typing import Final
+
+from knarr.kubectl.errors import CommandError
+
+_MISSING: Final = (
+    "kustomizations need the program kustomize, which is not on the PATH\n"
+    "hint: download it from https://github.com/kubernetes-sigs/kustomize/releases"
+)
+
+
+def build(directory: str, options: Sequence[str] = ()) -> bytes:
+    """The objects as YAML. Raises CommandError."""
+    try:
+        done = subprocess.run(["kustomize", "build", *options, "--", directory], capture_output=True, check=False)
+    except FileNotFoundError:
+        raise CommandError(_MISSING) from None
+    messages = done.stderr.decode(errors="replace")
+    if done.returncode:
+        raise CommandError(messages.removeprefix("Error: ").strip() or f"kustomize ended with {done.returncode}")
+    sys.stderr.write(messages)
+    return done.stdout
