@@ -15,7 +15,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of
 from knarr.kubectl.printers.table import Rows, as_table
-from knarr.kubectl.resource.builder import pages, selectors
+from knarr.kubectl.resource.builder import pages, selectors, typed
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
 #: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
@@ -40,12 +40,12 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
         raise
     show = _events(session, printer) if printer else _tables(session, targets[0])
     event = "ADDED" if flags.output_watch_events else ""
-    for _, page in found:
+    for target, page in found:
         if printer is None:
             show(page | {"rows": []} if flags.watch_only else page, event)
         elif not flags.watch_only:
             for item in items_of(page):
-                show(item, event)
+                show(item if target.name else typed(item, page), event)
     sys.stdout.flush()
     if len(targets) > 1:
         raise CommandError(
