@@ -97,12 +97,13 @@ run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" --di
 prepare_cluster() {
     node_packages
     docker_packages
-    install_packages curl=curl systemd-analyze=systemd faketime=faketime strace=strace
+    install_packages curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl strace=strace
     use_python
     use_etcd
     KUBECTL=$(sh tests/kubectl.sh)
     KUBE_SCHEDULER=$(sh tests/kube-scheduler.sh)
     export KUBECTL KUBE_SCHEDULER
+    for name in victoria-logs fluentforward; do sh tests/program.sh $name >/dev/null; done
 }
 # These tests mostly wait for other processes.
 run_cluster() {

@@ -970,3 +970,33 @@ class LogStore:
 class LogSearch:
     def read(self) -> tuple[bytes, bool] | None:
         """(records, idle) after a short piece of work, or None after the end record. idle: wait before the next."""
+
+@final
+class LogExport:
+    """The lines of a store in batches. encoding: forward (with `tag`), otlp or victorialogs. saved: a result of
+    `saved_positions`; raises ValueError if it is damaged."""
+
+    def __new__(cls, store: LogStore, encoding: str, tag: str, saved: bytes | None) -> LogExport: ...
+    def read(self) -> tuple[int, int, bool]:
+        """The next batch: its lines, those that the store has lost before them, and whether more are waiting."""
+
+    def encode(self, start: int, stop: int, id: str) -> bytes: ...
+    def acknowledge(self) -> bool:
+        """Returns whether the positions have changed."""
+
+    def rewind(self) -> None: ...
+    def saved_positions(self) -> bytes: ...
+
+def otlp_rejected_lines(response: bytes) -> int: ...
+
+@final
+class VictoriaLogsQuery:
+    def __new__(cls, filter: LogFilter, node: str) -> VictoriaLogsQuery: ...
+    @property
+    def logsql(self) -> str:
+        """The filters, without those for times."""
+
+    @property
+    def fields(self) -> str: ...
+    def decode(self, response: bytes) -> list[tuple[int, int, int, bytes]]:
+        """Time, source, number and record of each row. Raises ValueError."""

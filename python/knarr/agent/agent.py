@@ -213,6 +213,7 @@ class Agent:
             supervise("containerd", self._containerd.supervise, critical=False)  # the runtime's status decides Ready
         if self.logs.is_enabled:
             supervise("log-store", self.logs.run, critical=False)
+            supervise("log-shipping", self.logs.ship, critical=False)
         supervise("service-watch", self._service_informer.run)
         await self._wait_for("the API server to register the node", self._registering)
         await self._wait_for("the API server to accept the node's status", self.node.begin())

@@ -38,7 +38,7 @@ pub struct Query {
 /// The default selects every line, also those of knarr.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
-    sources: Option<(Query, LabelSelector)>,
+    pub(crate) sources: Option<(Query, LabelSelector)>,
     grep: Option<Grep>,
     conditions: Vec<Condition>,
     pub(crate) since: Option<i64>,
@@ -122,6 +122,11 @@ impl Filter {
             (index, start) = (index + 1, end + 1);
         }
         hits
+    }
+
+    /// Texts that every selected line contains, unless it has a backslash.
+    pub(crate) fn verbatim_values(&self) -> impl Iterator<Item = &str> {
+        self.conditions.iter().filter(|each| each.needle.is_some()).map(|each| each.value.as_str())
     }
 
     fn has_fields(&self, text: &[u8]) -> bool {

@@ -13,6 +13,7 @@
 mod block;
 mod catalog;
 mod collector;
+pub mod export;
 mod files;
 mod filter;
 mod line;

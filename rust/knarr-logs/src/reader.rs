@@ -24,7 +24,8 @@ const READ_BYTES_MAX: usize = 32 << 20;
 const BLOCK_COST_BYTES: usize = 4096;
 
 pub trait Sink {
-    fn line(&mut self, source: &Arc<Source>, line: Line<'_>);
+    /// `number`: that of the line in its log.
+    fn line(&mut self, source: &Arc<Source>, number: u64, line: Line<'_>);
     fn notice(&mut self, notice: Notice);
     /// It takes no more lines in this call.
     fn is_full(&self) -> bool;
@@ -129,8 +130,9 @@ impl Reader {
         {
             let part = &mut round.parts[index];
             if let Some((line, text)) = part.hits.pop_front() {
-                sink.line(&part.segments[0].source, part.batch.line(line, text));
-                self.positions.0.insert(part.log, part.first_line + line as u64 + 1);
+                let number = part.first_line + line as u64;
+                sink.line(&part.segments[0].source, number, part.batch.line(line, text));
+                self.positions.0.insert(part.log, number + 1);
             } else {
                 cost += BLOCK_COST_BYTES + part.next_block.map_or(0, |(_, header)| header.raw_bytes as usize);
                 part.load(&self.store.directory, &self.filter, &mut self.scanner, sink);

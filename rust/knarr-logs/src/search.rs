@@ -69,7 +69,7 @@ impl Search {
             Stage::Ended => return None,
         }
         self.output.sources.clear();
-        Some((std::mem::take(&mut self.output.bytes), is_idle))
+        Some((self.output.take(), is_idle))
     }
 
     fn begin(&mut self) {
@@ -151,7 +151,7 @@ fn keep_newest(times: &mut Vec<i64>, count: usize) -> i64 {
 }
 
 #[derive(Default)]
-struct Output {
+pub(crate) struct Output {
     bytes: Vec<u8>,
     node: String,
     /// Lines until the limit.
@@ -165,8 +165,19 @@ struct Output {
     second: (i64, String),
 }
 
+impl Output {
+    pub fn unlimited() -> Output {
+        Output { left: u64::MAX, ..Output::default() }
+    }
+
+    /// The records since the last call.
+    pub fn take(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.bytes)
+    }
+}
+
 impl Sink for Output {
-    fn line(&mut self, source: &Arc<Source>, line: Line<'_>) {
+    fn line(&mut self, source: &Arc<Source>, _: u64, line: Line<'_>) {
         if self.skipped.1 > 0 && self.skipped.0 == Some(line.time) {
             self.skipped.1 -= 1;
             return;

@@ -13,6 +13,7 @@ mod dns;
 mod forwarder;
 mod gateway;
 mod hollow;
+mod log_export;
 mod logs;
 mod machinery;
 mod nodeserver;
@@ -46,6 +47,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     forwarder::register(m)?;
     gateway::register(m)?;
     hollow::register(m)?;
+    log_export::register(m)?;
     logs::register(m)?;
     machinery::register(m)?;
     nodeserver::register(m)?;

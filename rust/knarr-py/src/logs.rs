@@ -46,8 +46,8 @@ struct PySource {
 
 /// LogFilter(query): a compiled LogQuery. Raises ValueError with one line for the user.
 #[pyclass(frozen, module = "knarr._core")]
-struct LogFilter {
-    filter: Filter,
+pub(crate) struct LogFilter {
+    pub(crate) filter: Filter,
     tail: Option<u64>,
     limit: Option<u64>,
     follow: bool,

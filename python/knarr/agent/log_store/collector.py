@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.kits import tree
-from knarr.kits.tasks import report_failure, report_healthy
+from knarr.kits.tasks import report_failure, report_healthy, supervise
 
 from ..config import AgentConfig
 from ..podspec import log_dir_name
@@ -26,6 +26,8 @@ from .sources import LogSource, container_source
 
 if TYPE_CHECKING:
     from knarr._core import LogStore
+
+    from .shipping import Shipper
 
 log = logging.getLogger(__name__)
 
@@ -47,6 +49,7 @@ class LogCollector:
         # One thread keeps the calls in order.
         self._queue = ThreadPoolExecutor(1, "log-store")
         self._tracked: dict[Path, tuple[LogSource, bool]] = {}
+        self._shippers: list[Shipper] = []
 
     async def open(self) -> None:
         """Before the first pod is touched. If it fails, `run` tries again."""
@@ -75,6 +78,20 @@ class LogCollector:
                 report_healthy()
             await asyncio.sleep(CHECK_SECONDS)
 
+    async def ship(self) -> None:
+        """Send the lines to the configured receivers. Each has a task, which reports its own failures."""
+        settings = self._config.logs
+        if settings is None or not (settings.store or settings.forward):
+            return
+        from .shipping import create_shippers
+
+        while self.store is None:  # noqa: ASYNC110 - `run` tries to open it at the same pace
+            await asyncio.sleep(CHECK_SECONDS)
+        self._shippers = create_shippers(self.store, settings, self._config.log_store_dir / "shipping")
+        async with asyncio.TaskGroup() as group:
+            for shipper in self._shippers:
+                group.create_task(supervise(shipper.name, shipper.run, critical=False))
+
     def _check(self) -> str:
         config, store = self._config, self.store
         if store is None or config.logs is None:
@@ -102,6 +119,7 @@ class LogCollector:
             "knarr_logs_stored_bytes": stats["bytes"],
             "knarr_logs_stored_lines": stats["lines"],
             **{f'knarr_logs_dropped_lines_total{{reason="{reason}"}}': lines for reason, lines in dropped},
+            **{name: value for shipper in self._shippers for name, value in shipper.counters().items()},
         }
 
     # Containers

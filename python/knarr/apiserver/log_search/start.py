@@ -23,6 +23,10 @@ _response = partial(StreamedResponse, "log searches", "application/x-ndjson", ke
 
 def start(server: ApiServer, query: LogQuery) -> StreamedResponse:
     """Raises StatusError."""
+    if server.logs.store is not None:
+        from knarr.apiserver.log_search import victorialogs
+
+        return _response(chunks=victorialogs.search(server.logs.store, query), weight=_WEIGHT_MIN)
     nodes = NodeList(server.local, query.node)
     if len(nodes.addresses) > NODES_MAX:
         raise StatusError.bad_request(f"a search reaches at most {NODES_MAX} nodes: name a node, or set logs.store")

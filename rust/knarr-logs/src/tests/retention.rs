@@ -123,7 +123,7 @@ struct Receiver {
 }
 
 impl Sink for Receiver {
-    fn line(&mut self, _: &Arc<Source>, line: Line<'_>) {
+    fn line(&mut self, _: &Arc<Source>, _: u64, line: Line<'_>) {
         self.lines.push(String::from_utf8(line.text.to_vec()).unwrap());
     }
 

@@ -1,0 +1,114 @@
+"""Delivers one encoded batch to a receiver, and waits until that has acknowledged it."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, Protocol
+from urllib.parse import urlsplit
+
+from knarr._core import otlp_rejected_lines
+from knarr.kits import log_credentials
+from knarr.kits.log_http import describe_failure, open_session
+from knarr.kits.log_settings import LogEndpoint
+
+if TYPE_CHECKING:
+    import aiohttp
+
+TIMEOUT_SECONDS = 30.0
+FORWARD_PORT: Final = 24224
+_RESPONSE_BYTES_MAX: Final = 4096
+_BAD_CONTENT: Final = (400, 413, 422)
+
+
+class DeliveryError(Exception):
+    """The batch may not have arrived. The text is shown in the Node's status, so it never quotes the receiver."""
+
+
+class RejectedError(DeliveryError):
+    """The receiver blames the batch's content."""
+
+
+class Transport(Protocol):
+    async def send(self, body: bytes, batch_id: str) -> int:
+        """Returns how many lines the receiver has discarded. Raises DeliveryError, CredentialsError."""
+
+    async def close(self) -> None:
+        """The next `send` reads the endpoint's files again, and connects anew."""
+
+
+class OtlpTransport:
+    """OTLP/HTTP with gzip. query: makes the query of each request's URL."""
+
+    def __init__(self, endpoint: LogEndpoint, url: str, query: Callable[[], Mapping[str, str]] = dict) -> None:
+        self._endpoint, self._url, self._query = endpoint, url, query
+        self._session: aiohttp.ClientSession | None = None
+
+    async def send(self, body: bytes, batch_id: str) -> int:
+        import aiohttp
+
+        self._session = self._session or open_session(self._endpoint, TIMEOUT_SECONDS)
+        headers = {"content-type": "application/x-protobuf", "content-encoding": "gzip"}
+        try:
+            # After a redirect, the request would be a GET without the batch.
+            async with self._session.post(
+                self._url, params=self._query(), data=io.BytesIO(body), headers=headers, allow_redirects=False
+            ) as response:
+                content = b""
+                while len(content) < _RESPONSE_BYTES_MAX and (more := await response.content.read(_RESPONSE_BYTES_MAX)):
+                    content += more
+        except (OSError, aiohttp.ClientError) as error:
+            raise DeliveryError(describe_failure(error)) from None
+        if 200 <= response.status < 300:
+            return otlp_rejected_lines(content)
+        failure = RejectedError if response.status in _BAD_CONTENT else DeliveryError
+        raise failure(f"it responded with HTTP status {response.status}")
+
+    async def close(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            await session.close()
+
+
+class ForwardTransport:
+    """Fluentd's Forward protocol, in which a receiver can only acknowledge a batch or close the connection."""
+
+    def __init__(self, endpoint: LogEndpoint) -> None:
+        self._endpoint = endpoint
+        self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+
+    async def send(self, body: bytes, batch_id: str) -> int:
+        if self._streams is not None and (self._streams[0].at_eof() or self._streams[1].is_closing()):
+            await self.close()  # receivers close idle connections
+        try:
+            async with asyncio.timeout(TIMEOUT_SECONDS):
+                reader, writer = self._streams = self._streams or await self._connect()
+                writer.write(body)
+                await _read_acknowledgement(reader, batch_id)
+        except OSError as error:
+            raise DeliveryError(describe_failure(error)) from None
+        return 0
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        url, context = urlsplit(self._endpoint.url), log_credentials.tls_context(self._endpoint)
+        return await asyncio.open_connection(url.hostname, url.port or FORWARD_PORT, ssl=context)
+
+    async def close(self) -> None:
+        streams, self._streams = self._streams, None
+        if streams is not None:
+            streams[1].transport.abort()
+
+
+async def _read_acknowledgement(reader: asyncio.StreamReader, batch_id: str) -> None:
+    """It is the MessagePack map {"ack": ID}. Receivers encode the two strings in several ways."""
+    response = b""
+    while not response.endswith(batch_id.encode()):
+        more = await reader.read(_RESPONSE_BYTES_MAX)
+        response += more
+        if b"HELO" in response:
+            raise DeliveryError("it asks for a shared key, which knarr does not support; use a client certificate")
+        if not more:
+            raise DeliveryError("it closed the connection without an acknowledgement")
+        if len(response) > _RESPONSE_BYTES_MAX:
+            raise DeliveryError("it does not speak the Forward protocol")

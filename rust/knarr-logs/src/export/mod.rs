@@ -1,0 +1,172 @@
+//! [`Export`]: the lines of a store in batches, encoded for one receiver. It sends nothing itself.
+
+mod forward;
+mod otlp;
+mod victorialogs;
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
+pub use self::otlp::rejected_lines;
+pub use self::victorialogs::{Row, VictoriaLogsQuery};
+use crate::line::{Line, Source};
+use crate::losses::Notice;
+use crate::reader::{Positions, Progress, Reader, Sink};
+use crate::store::Store;
+
+/// Of an encoded batch before its last line and before compression, about. Receivers commonly accept 1 MB.
+const BATCH_BYTES: usize = 768 << 10;
+/// What a line needs in a batch beside its text and source.
+const LINE_OVERHEAD_BYTES: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// Fluentd's Forward protocol.
+    Forward { tag: String },
+    /// OTLP's protobuf, with gzip.
+    Otlp,
+    /// The same, with the fields that [`VictoriaLogsQuery`] reads.
+    VictoriaLogs,
+}
+
+pub struct Export {
+    store: Arc<Store>,
+    encoding: Encoding,
+    reader: Reader,
+    acknowledged: Positions,
+    batch: Batch,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchSummary {
+    pub lines: usize,
+    /// Lines that the store has lost before they were read.
+    pub lost: u64,
+    pub progress: Progress,
+}
+
+impl Export {
+    /// `saved`: an earlier result of `saved_positions`, or None to begin with the oldest line.
+    pub fn new(store: Arc<Store>, encoding: Encoding, saved: Option<&[u8]>) -> serde_json::Result<Export> {
+        let acknowledged: Positions = saved.map(serde_json::from_slice).transpose()?.unwrap_or_default();
+        let reader = Reader::resume(store.clone(), acknowledged.clone());
+        Ok(Export { store, encoding, reader, acknowledged, batch: Batch::default() })
+    }
+
+    /// Reads the next batch. Call `acknowledge` or `rewind` before the one after it.
+    pub fn read(&mut self) -> BatchSummary {
+        self.batch = Batch { repeats_sources: matches!(self.encoding, Encoding::Forward { .. }), ..Batch::default() };
+        let progress = self.reader.read(&mut self.batch);
+        BatchSummary { lines: self.batch.entries.len(), lost: self.batch.lost, progress }
+    }
+
+    /// A request with these lines of the batch. `id`: what a Forward receiver acknowledges it with.
+    pub fn encode(&self, lines: Range<usize>, id: &str) -> io::Result<Vec<u8>> {
+        let entries = self.batch.entries.get(lines).ok_or(io::ErrorKind::InvalidInput)?;
+        let lines = entries.iter().map(|entry| {
+            (&entry.source, entry.number, Line { text: &self.batch.texts[entry.text.clone()], ..entry.line })
+        });
+        match &self.encoding {
+            Encoding::Forward { tag } => Ok(forward::encode(tag, id, lines)),
+            Encoding::Otlp => otlp::encode(lines, otlp::resource, otlp::record),
+            Encoding::VictoriaLogs => otlp::encode(lines, victorialogs::resource, victorialogs::record),
+        }
+    }
+
+    /// The batch is done with. Returns whether the positions have changed.
+    pub fn acknowledge(&mut self) -> bool {
+        self.batch = Batch::default();
+        let before = std::mem::replace(&mut self.acknowledged, self.reader.positions());
+        before != self.acknowledged
+    }
+
+    /// Forgets the batch. Its lines are read again, if the store still has them.
+    pub fn rewind(&mut self) {
+        self.batch = Batch::default();
+        self.reader = Reader::resume(self.store.clone(), self.acknowledged.clone());
+    }
+
+    /// The positions after the last acknowledged batch.
+    pub fn saved_positions(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&self.acknowledged)
+    }
+}
+
+#[derive(Default)]
+struct Batch {
+    entries: Vec<Entry>,
+    texts: Vec<u8>,
+    /// Whether the encoding has the source in each line.
+    repeats_sources: bool,
+    /// By the source's address.
+    source_bytes: HashMap<usize, usize>,
+    bytes: usize,
+    lost: u64,
+}
+
+struct Entry {
+    source: Arc<Source>,
+    number: u64,
+    /// Without its text.
+    line: Line<'static>,
+    /// In the batch's `texts`.
+    text: Range<usize>,
+}
+
+/// A line with its source, and its number there.
+type NumberedLine<'a> = (&'a Arc<Source>, u64, Line<'a>);
+
+impl Sink for Batch {
+    fn line(&mut self, source: &Arc<Source>, number: u64, line: Line<'_>) {
+        let mut is_first = false;
+        let source_bytes = *self.source_bytes.entry(Arc::as_ptr(source).addr()).or_insert_with(|| {
+            is_first = true;
+            let labels = source.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+            metadata(source).chain(labels).map(|(key, value)| key.len() + value.len() + 4).sum()
+        });
+        self.bytes += line.text.len() + LINE_OVERHEAD_BYTES;
+        if is_first || self.repeats_sources {
+            self.bytes += source_bytes;
+        }
+        let start = self.texts.len();
+        self.texts.extend_from_slice(line.text);
+        let line = Line { time: line.time, stream: line.stream, truncated: line.truncated, text: &[] };
+        self.entries.push(Entry { source: source.clone(), number, line, text: start..self.texts.len() });
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        self.lost += notice.lines;
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes >= BATCH_BYTES
+    }
+}
+
+/// The fields below `kubernetes` that are not empty, named as by Fluentd and Fluent Bit. They have no `workload`.
+fn metadata(source: &Source) -> impl Iterator<Item = (&str, &str)> {
+    let fields = [
+        ("host", source.node.as_str()),
+        ("namespace_name", &source.namespace),
+        ("pod_name", &source.pod),
+        ("pod_id", &source.uid),
+        ("container_name", &source.container),
+        ("container_image", &source.image),
+        ("workload", source.workload()),
+    ];
+    fields.into_iter().filter(|(_, value)| !value.is_empty())
+}
+
+/// The text as UTF-8, which receivers expect, and its bytes in base64 if that has changed it.
+fn as_utf8(text: &[u8]) -> (Cow<'_, str>, Option<String>) {
+    match str::from_utf8(text) {
+        Ok(text) => (text.into(), None),
+        Err(_) => (String::from_utf8_lossy(text), Some(STANDARD.encode(text))),
+    }
+}

@@ -1,0 +1,258 @@
+//! Lines as rows of VictoriaLogs, and searches as LogsQL.
+//!
+//! The text of a line is only ever the value of `_msg`, and labels have a prefix, so a pod sets no other field.
+//! LogsQL selects at least the rows that match. Each of them is then checked as a node would check the line.
+
+use std::collections::HashMap;
+use std::fmt::Write;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use knarr_value::selector::{Operator, Requirement};
+use knarr_value::time::Timestamp;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::as_utf8;
+use super::otlp::{KeyValue, LogRecord, Resource};
+use crate::filter::Filter;
+use crate::line::{Line, NANOS_PER_SECOND, Source, Stream};
+use crate::reader::Sink;
+use crate::search::Output;
+
+/// The value of `knarr.format`. It also tells these rows from those that others have inserted.
+const FORMAT: &str = "1";
+/// VictoriaLogs silently drops a row of over 2 MiB. A line in base64 has up to 1.4 MiB; these parts come on top.
+const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
+const LABELS_BYTES_MAX: usize = 64 << 10;
+
+pub(super) fn resource(source: &Source) -> Resource {
+    let mut resource = Resource::new(source, &["kubernetes.labels"]);
+    // All labels again in one field, because VictoriaLogs cannot tell an empty field from a missing one.
+    let mut bytes = 0;
+    let labels = source.labels.iter().take_while(|(key, value)| {
+        bytes += key.len() + value.len() + 6;
+        bytes <= LABELS_BYTES_MAX
+    });
+    let labels: serde_json::Value = labels.map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    resource.attributes.extend([
+        KeyValue::text("knarr.format", FORMAT),
+        KeyValue::text("knarr.labels", labels.to_string()),
+        KeyValue::text("knarr.owners", json!(source.owners).to_string()),
+        KeyValue::number("knarr.attempt", source.attempt.into()),
+    ]);
+    resource
+}
+
+pub(super) fn record(number: u64, line: Line<'_>) -> LogRecord {
+    let (text, base64) = as_utf8(line.text);
+    let base64 = base64.or_else(|| may_be_reformatted(&text).then(|| STANDARD.encode(line.text)));
+    let end = if base64.is_some() { text.floor_char_boundary(LOSSY_TEXT_BYTES_MAX) } else { text.len() };
+    let mut attributes = vec![KeyValue::text("stream", line.stream.name()), KeyValue::number("knarr.line", number)];
+    // VictoriaLogs replaces an empty message with a text of its own.
+    attributes.extend(text.is_empty().then(|| KeyValue::flag("knarr.empty")));
+    LogRecord::new(line, &text[..end], base64, attributes)
+}
+
+/// If all messages of a block look like numbers, addresses or times, VictoriaLogs stores their values. It then returns
+/// `1.5` for `1.50`. Small integers are written only one way.
+fn may_be_reformatted(text: &str) -> bool {
+    let is_plain_integer = text.len() < 10 && text.parse::<u32>().is_ok() && !text.starts_with(['0', '+']);
+    text.bytes().all(|byte| byte.is_ascii_digit() || b"+-._: TZeE".contains(&byte))
+        && (1..=64).contains(&text.len())
+        && !is_plain_integer
+}
+
+/// One row of a result. Rows with the same time, source and number are one line that was delivered twice.
+pub struct Row {
+    pub time: i64,
+    /// A hash of what tells one log from another.
+    pub source: u64,
+    pub number: u64,
+    /// As a node would send it; empty if the search does not select the line.
+    pub record: Vec<u8>,
+}
+
+/// All values are text, and empty ones are left out.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StoredRow {
+    #[serde(rename = "_time")]
+    time: String,
+    #[serde(rename = "_msg")]
+    message: String,
+    stream: String,
+    #[serde(rename = "knarr.line")]
+    number: String,
+    #[serde(rename = "knarr.base64")]
+    base64: String,
+    #[serde(rename = "knarr.empty")]
+    empty: String,
+    #[serde(rename = "knarr.truncated")]
+    truncated: String,
+    #[serde(flatten)]
+    source: StoredSource,
+}
+
+#[derive(Default, Deserialize, PartialEq, Eq, Hash)]
+#[serde(default)]
+struct StoredSource {
+    #[serde(rename = "kubernetes.host")]
+    node: String,
+    #[serde(rename = "kubernetes.namespace_name")]
+    namespace: String,
+    #[serde(rename = "kubernetes.pod_name")]
+    pod: String,
+    #[serde(rename = "kubernetes.pod_id")]
+    uid: String,
+    #[serde(rename = "kubernetes.container_name")]
+    container: String,
+    #[serde(rename = "kubernetes.container_image")]
+    image: String,
+    #[serde(rename = "knarr.attempt")]
+    attempt: String,
+    #[serde(rename = "knarr.owners")]
+    owners: String,
+    #[serde(rename = "knarr.labels")]
+    labels: String,
+    #[serde(rename = "knarr.component")]
+    component: String,
+}
+
+impl StoredSource {
+    fn to_source(&self) -> Source {
+        Source {
+            node: self.node.clone(),
+            namespace: self.namespace.clone(),
+            pod: self.pod.clone(),
+            uid: self.uid.clone(),
+            container: self.container.clone(),
+            attempt: self.attempt.parse().unwrap_or_default(),
+            image: self.image.clone(),
+            owners: serde_json::from_str(&self.owners).unwrap_or_default(),
+            labels: serde_json::from_str(&self.labels).unwrap_or_default(),
+            component: self.component.clone(),
+        }
+    }
+}
+
+/// A search without its times, which the caller adds to the LogsQL.
+pub struct VictoriaLogsQuery {
+    filter: Filter,
+    node: String,
+}
+
+impl VictoriaLogsQuery {
+    /// Those that `decode` reads.
+    pub const FIELDS: &str = "_time, _msg, stream, kubernetes.host, kubernetes.namespace_name, kubernetes.pod_name, \
+        kubernetes.pod_id, kubernetes.container_name, kubernetes.container_image, knarr.attempt, knarr.owners, \
+        knarr.labels, knarr.component, knarr.line, knarr.base64, knarr.empty, knarr.truncated";
+
+    /// `node`: the name of one, or "".
+    pub fn new(filter: Filter, node: String) -> VictoriaLogsQuery {
+        VictoriaLogsQuery { filter, node }
+    }
+
+    /// Filters of LogsQL, without pipes. Every text of the user is in a quoted string.
+    pub fn logsql(&self) -> String {
+        let mut out = format!("{{knarr.format={}", quoted(FORMAT));
+        let Some((query, selector)) = &self.filter.sources else { return out + "}" };
+        out += if query.system { ",knarr.component!=\"\"" } else { ",knarr.component=\"\"" };
+        let stream_fields = [
+            ("knarr.component", &query.component),
+            ("kubernetes.host", &self.node),
+            ("kubernetes.namespace_name", &query.namespace),
+            ("kubernetes.pod_name", &query.pod),
+            ("kubernetes.container_name", &query.container),
+        ];
+        for (field, value) in stream_fields.iter().filter(|(_, value)| !value.is_empty()) {
+            out += &format!(",{field}={}", quoted(value));
+        }
+        let mut filters = vec![out + "}"];
+        if !query.workload.is_empty() {
+            filters.push(format!("knarr.owners:~{}", quoted(&json_pattern(&query.workload))));
+        }
+        filters.extend(selector.requirements().iter().map(label_filter));
+        let grep = (!query.grep.is_empty()).then(|| unoptimized(&query.grep));
+        let values = self.filter.verbatim_values().map(|value| format!(r"{}|\\", regex::escape(value)));
+        let texts: Vec<_> =
+            grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quoted(&pattern))).collect();
+        if !texts.is_empty() {
+            filters.push(format!("(({}) OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
+        }
+        filters.join(" ")
+    }
+
+    /// Whole lines of a response. None if one of them is not a row.
+    pub fn decode(&self, response: &[u8]) -> Option<Vec<Row>> {
+        let (mut rows, mut sources, mut output) = (Vec::new(), HashMap::new(), Output::unlimited());
+        for text in response.split(|&byte| byte == b'\n').filter(|text| !text.is_empty()) {
+            let row: StoredRow = serde_json::from_slice(text).ok()?;
+            let (source, id, is_selected) = &*sources.entry(row.source).or_insert_with_key(|stored: &StoredSource| {
+                let (source, mut id) = (stored.to_source(), DefaultHasher::new());
+                (&source.node, &source.uid, &source.container, source.attempt, &source.component).hash(&mut id);
+                let is_selected = self.filter.selects(&source) && (self.node.is_empty() || self.node == source.node);
+                (Arc::new(source), id.finish(), is_selected)
+            });
+            let time = Timestamp::parse(&row.time).ok()?;
+            let time = time.seconds.checked_mul(NANOS_PER_SECOND)?.checked_add(time.nanos.into())?;
+            let mut text = match (row.empty.is_empty(), row.base64.is_empty()) {
+                (true, true) => row.message.into_bytes(),
+                _ => STANDARD.decode(row.base64).unwrap_or_default(),
+            };
+            let (length, number) = (text.len(), row.number.parse().unwrap_or_default());
+            text.push(b'\n');
+            if *is_selected && !self.filter.find(&text).is_empty() {
+                let stream = if row.stream == Stream::Stdout.name() { Stream::Stdout } else { Stream::Stderr };
+                let truncated = !row.truncated.is_empty();
+                output.line(source, number, Line { time, stream, truncated, text: &text[..length] });
+            }
+            rows.push(Row { time, source: *id, number, record: output.take() });
+        }
+        Some(rows)
+    }
+}
+
+fn label_filter(requirement: &Requirement) -> String {
+    use Operator::{DoesNotExist, DoubleEquals, Equals, Exists, GreaterThan, In, LessThan, NotEquals, NotIn};
+    let mut pattern = format!("[{{,]{}:", json_pattern(&requirement.key));
+    match requirement.operator {
+        In | NotIn | Equals | DoubleEquals | NotEquals => {
+            let values: Vec<_> = requirement.values.iter().map(|value| json_pattern(value)).collect();
+            pattern += &format!("(?:{})", values.join("|"));
+        }
+        Exists | DoesNotExist | GreaterThan | LessThan => {}
+    }
+    let not = if matches!(requirement.operator, NotIn | NotEquals | DoesNotExist) { "NOT " } else { "" };
+    format!("{not}knarr.labels:~{}", quoted(&pattern))
+}
+
+/// A regular expression for the text as a string of JSON.
+fn json_pattern(text: &str) -> String {
+    regex::escape(&json!(text).to_string())
+}
+
+/// VictoriaLogs matches a pattern's literal prefix by itself, and the rest without what precedes it. So it would miss
+/// `foo` for `foo\b`. An alternative that never matches prevents that; plain words keep the faster way.
+fn unoptimized(pattern: &str) -> String {
+    if pattern.chars().all(|char| char.is_alphanumeric() || " |_-:/=,\"'".contains(char)) {
+        return pattern.to_owned();
+    }
+    format!(r"\z\x00|{pattern}")
+}
+
+/// A string of LogsQL, which has Go's syntax.
+fn quoted(text: &str) -> String {
+    let mut out = String::from('"');
+    for char in text.chars() {
+        // Writing to a String cannot fail.
+        let _ = match char {
+            '"' | '\\' => write!(out, "\\{char}"),
+            ' '..='~' => write!(out, "{char}"),
+            _ => write!(out, "\\U{:08x}", u32::from(char)),
+        };
+    }
+    out + "\""
+}

@@ -1,0 +1,93 @@
+//! `LogExport`: batches of a `LogStore` for one receiver. `VictoriaLogsQuery`: a search in what was shipped.
+
+use knarr_logs::Progress;
+use knarr_logs::export::{self, Encoding, Export};
+use parking_lot::Mutex;
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+use crate::logs::{LogFilter, LogStore};
+
+fn value_error(error: impl ToString) -> PyErr {
+    PyValueError::new_err(error.to_string())
+}
+
+/// Its methods block without the GIL.
+#[pyclass(frozen, module = "knarr._core")]
+struct LogExport(Mutex<Export>);
+
+#[pymethods]
+impl LogExport {
+    #[new]
+    fn new(store: &LogStore, encoding: &str, tag: String, saved: Option<&[u8]>) -> PyResult<Self> {
+        let encoding = match encoding {
+            "forward" => Encoding::Forward { tag },
+            "otlp" => Encoding::Otlp,
+            "victorialogs" => Encoding::VictoriaLogs,
+            other => return Err(value_error(format!("unknown encoding {other:?}"))),
+        };
+        Ok(LogExport(Mutex::new(Export::new(store.0.clone(), encoding, saved).map_err(value_error)?)))
+    }
+
+    fn read(&self, py: Python<'_>) -> (usize, u64, bool) {
+        let batch = py.detach(|| self.0.lock().read());
+        (batch.lines, batch.lost, batch.progress == Progress::More)
+    }
+
+    fn encode<'py>(&self, py: Python<'py>, start: usize, stop: usize, id: &str) -> PyResult<Bound<'py, PyBytes>> {
+        Ok(PyBytes::new(py, &py.detach(|| self.0.lock().encode(start..stop, id))?))
+    }
+
+    fn acknowledge(&self, py: Python<'_>) -> bool {
+        py.detach(|| self.0.lock().acknowledge())
+    }
+
+    fn rewind(&self, py: Python<'_>) {
+        py.detach(|| self.0.lock().rewind());
+    }
+
+    fn saved_positions<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        Ok(PyBytes::new(py, &py.detach(|| self.0.lock().saved_positions()).map_err(value_error)?))
+    }
+}
+
+#[pyfunction]
+fn otlp_rejected_lines(response: &[u8]) -> u64 {
+    export::rejected_lines(response)
+}
+
+/// Time, source, number and record.
+type Row<'py> = (i64, u64, u64, Bound<'py, PyBytes>);
+
+#[pyclass(frozen, module = "knarr._core")]
+struct VictoriaLogsQuery(export::VictoriaLogsQuery);
+
+#[pymethods]
+impl VictoriaLogsQuery {
+    #[new]
+    fn new(filter: &LogFilter, node: String) -> Self {
+        VictoriaLogsQuery(export::VictoriaLogsQuery::new(filter.filter.clone(), node))
+    }
+
+    #[getter]
+    fn logsql(&self) -> String {
+        self.0.logsql()
+    }
+
+    #[getter]
+    fn fields(&self) -> &'static str {
+        export::VictoriaLogsQuery::FIELDS
+    }
+
+    fn decode<'py>(&self, py: Python<'py>, response: &[u8]) -> PyResult<Vec<Row<'py>>> {
+        let rows = py.detach(|| self.0.decode(response)).ok_or_else(|| value_error("not a row of VictoriaLogs"))?;
+        Ok(rows.iter().map(|row| (row.time, row.source, row.number, PyBytes::new(py, &row.record))).collect())
+    }
+}
+
+pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<LogExport>()?;
+    module.add_class::<VictoriaLogsQuery>()?;
+    module.add_function(wrap_pyfunction!(otlp_rejected_lines, module)?)
+}
