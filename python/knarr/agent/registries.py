@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from knarr.client.documents import to_utf8
 from knarr.kits.paths import write_atomic
 
 from .config import AgentConfig
@@ -57,24 +58,26 @@ class Registry:
 
 def read(path: Path) -> dict[str, Registry]:
     """The registries by name; none if there is no file. Raises AgentError with the first mistake."""
-    from knarr.codec import yaml_load_all
+    from knarr.codec import yaml_parse_all
 
     if not path.exists():
         return {}
     hint = "docs/images.md describes it"
     try:
-        documents = yaml_load_all(path.read_text())
+        documents = yaml_parse_all(to_utf8(path.read_bytes()))
     except (OSError, ValueError) as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
-    found = {}
-    document = (documents[0] if documents else None) or {}
-    if not isinstance(document, Mapping):
-        raise AgentError(f"{path} must map the names of registries to their settings", hint)
-    for name, fields in document.items():
-        wrong = _mistake(fields)
-        if wrong:
-            raise AgentError(f"{path}: {name}: {wrong}", hint)
-        found[str(name)] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
+    found: dict[str, Registry] = {}
+    for document, duplicates in documents:
+        if not isinstance(document, Mapping):
+            raise AgentError(f"{path} must map the names of registries to their settings", hint)
+        for name in (*duplicates, *(name for name in document if name in found)):
+            raise AgentError(f"{path}: {name} occurs twice", "merge the two entries")
+        for name, fields in document.items():
+            wrong = "write the host without a scheme" if "://" in name else _mistake(fields)
+            if wrong:
+                raise AgentError(f"{path}: {name}: {wrong}", hint)
+            found[name] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
     return found
 
 
@@ -85,7 +88,9 @@ def _mistake(fields: Any) -> str:
         if name not in FIELDS:
             return f"unknown field {name}"
         if not isinstance(value, FIELDS[name]):
-            return f"{name} has the wrong type"
+            return f"{name} has the wrong type: {'write a list' if FIELDS[name] is list else 'put the text in quotes'}"
+    if fields.get("password") and not fields.get("username"):
+        return "a password needs a username"
     for mirror in fields.get("mirrors", ()):
         if urlsplit(str(mirror)).scheme not in ("http", "https"):
             return f"mirror {mirror} is not a URL such as https://HOST:PORT"

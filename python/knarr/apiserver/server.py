@@ -23,6 +23,7 @@ from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
+from knarr.client.documents import to_utf8
 from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
 
@@ -182,7 +183,7 @@ class ApiServer:
 
     def _scheduler(self, file: str | None) -> _core.Scheduler:
         try:
-            return _core.Scheduler(self.gateway, None if file is None else Path(file).read_bytes())
+            return _core.Scheduler(self.gateway, None if file is None else to_utf8(Path(file).read_bytes()))
         except OSError as error:
             raise OpenError(f"{file} cannot be read: {error.strerror}", "check --scheduler-config") from None
         except ValueError as error:

@@ -22,6 +22,7 @@ import yaml
 from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
+from knarr.kits.duration import seconds
 from knarr.load.reading import Loader
 
 if TYPE_CHECKING:
@@ -298,8 +299,10 @@ def _checked(given: Any, known: Any, where: str) -> dict[str, Any]:
 
 
 def _number(name: str, text: str) -> str | float:
-    """The number for a rate such as `1e3`, which PyYAML reads as a text. Any other text is returned unchanged."""
+    """The number for a time such as `30s`, or a rate such as `1e3`. Any other text is returned unchanged."""
     with suppress(ValueError):
+        if _FIELDS[name][0].startswith("a number of seconds"):
+            return seconds(text)
         if name == "rate" and re.fullmatch(r"[\d.]+[eE][-+]?\d+", text):
             return float(text)
     return text

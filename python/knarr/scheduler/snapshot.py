@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr._core import Snapshot as Core
+from knarr.client.documents import to_utf8
 from knarr.client.errors import Forbidden
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Caller, Given, Plugin
@@ -40,7 +41,7 @@ class Snapshot:
         configuration: str | os.PathLike[str] | None = None,
         plugins: Sequence[Plugin] = (),
     ) -> None:
-        text = None if configuration is None else Path(configuration).read_bytes()
+        text = None if configuration is None else to_utf8(Path(configuration).read_bytes())
         try:
             self._core = Core(seed, text)
         except ValueError as error:

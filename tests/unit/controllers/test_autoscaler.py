@@ -11,6 +11,7 @@ import pytest
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.controllers import horizontal_pod_autoscaler
+from knarr.controllers._autoscaler.replicas import _duration
 from knarr.controllers.runtime.declare import Unanswered
 from knarr.controllers.runtime.objects import AUTOSCALERS, format_time
 from knarr.controllers.runtime.plan import Plan
@@ -291,3 +292,7 @@ def test_a_scale_that_is_refused() -> None:
         "FailedUpdateScale",
         "the HPA controller was unable to update the target scale: no",
     )
+
+
+def test_the_window_of_a_metric_is_a_go_duration() -> None:
+    assert [_duration(text).total_seconds() for text in ("500ms", "1m0.5s", "")] == [0.5, 60.5, 0]

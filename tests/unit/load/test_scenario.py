@@ -89,8 +89,8 @@ def test_texts_are_what_kubernetes_makes_of_them() -> None:
 
 
 def test_a_scenario_may_be_written_like_a_manifest() -> None:
-    [step] = parse(b"---\nrate:\t1e3\nsteps:\n- list: {kind:\tpods}\n---\n", "x", {}).steps
-    assert isinstance(step, List) and (step.rate, step.kind) == (1000, "pods")
+    [step] = parse(b"---\nrate:\t1e3\nsteps:\n- list: {kind:\tpods, duration: 1m30s}\n---\n", "x", {}).steps
+    assert isinstance(step, List) and (step.rate, step.kind, step.duration) == (1000, "pods", 90)
 
 
 def test_the_manuals_program_is_valid(tmp_path: Path) -> None:

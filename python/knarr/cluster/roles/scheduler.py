@@ -9,6 +9,7 @@ import uuid
 from pathlib import Path
 
 from knarr._core import RemoteScheduler
+from knarr.client.documents import to_utf8
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, connect
 from knarr.cluster import notify
@@ -19,7 +20,7 @@ from knarr.controllers.runtime.lease import Election, LostLease, lead
 def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
     """Run until SIGTERM. kubeconfig None: like kubectl, and in a pod its ServiceAccount. lease: of all schedulers with
     this name only one places pods."""
-    text = None if configuration is None else Path(configuration).read_bytes()
+    text = None if configuration is None else to_utf8(Path(configuration).read_bytes())
     try:
         asyncio.run(_serve(kubeconfig, text, lease))
     except ConfigError as error:

@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
 from knarr.controllers.runtime.objects import condition, parse_time
+from knarr.kits.duration import seconds
 from knarr.pods import pod_total
 
 _STARTING: Final = timedelta(minutes=5)  # during this time after its start, a pod's CPU counts only while it is ready
@@ -80,15 +81,11 @@ def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str
 
 
 def _duration(text: str) -> timedelta:
-    """Go's format, for the units that metrics use: `1m0s`, `15.02s`."""
-    seconds, number = 0.0, ""
-    for letter in text:
-        if letter in "hms":
-            seconds += float(number or 0) * {"h": 3600, "m": 60, "s": 1}[letter]
-            number = ""
-        else:
-            number += letter
-    return timedelta(seconds=seconds)
+    """Go's format: `1m0s`, `500ms`. 0 for anything else."""
+    try:
+        return timedelta(seconds=seconds(text))
+    except (ValueError, OverflowError):
+        return timedelta()
 
 
 def decide(
