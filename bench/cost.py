@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench import objects, processes
 from bench.http2 import Connection, Request
-from bench.results import Figure
+from bench.results import KNARR, Figure, column
 from bench.servers import Composed, Floor
 
 ROUNDS = 3
@@ -31,11 +31,11 @@ class Cost:
 def measure(directory: Path) -> list[Figure]:
     cost, (floor_us, renewal_us) = hook_cost(directory), renewal_cost(directory)
     rows = (
-        ("create a pod", cost.plain_us, cost.floor_us),
-        ("create a pod, with a Python hook", cost.hooked_us, cost.floor_us),
-        ("renew a Lease", renewal_us, floor_us),
+        ("create a pod", "times the baseline", cost.plain_us / cost.floor_us),
+        ("create a pod, with a Python hook", "times the baseline", cost.hooked_us / cost.floor_us),
+        ("renew a Lease", "times the baseline", renewal_us / floor_us),
     )
-    return [Figure(label, "us", {"knarr": us, "baseline": base, "ratio": us / base}) for label, us, base in rows]
+    return column(KNARR, rows)
 
 
 def hook_cost(folder: Path) -> Cost:

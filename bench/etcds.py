@@ -15,7 +15,7 @@ from bench import objects
 from bench.peer import APISERVER, Peer
 from bench.programs import ROOT
 from bench.rates import Workload, rates, run
-from bench.results import Figure, Unavailable
+from bench.results import Figure, Unavailable, merged
 from bench.sides import Knarr, Side
 
 sys.path.insert(0, str(ROOT / "tests"))
@@ -32,10 +32,11 @@ def peer_on(directory: Path, store: Etcd) -> Peer:
     return Peer(directory, flags={APISERVER: [f"--etcd-servers={servers}", *flags]})
 
 
+ON_ETCD = "knarr on etcd"
 SIDES: dict[str, Callable[[Path, Etcd], Side]] = {
     "kube-apiserver on etcd": peer_on,
-    "knarr on etcd": lambda directory, store: Knarr(directory, store.flags),
-    "knarr, embedded store": lambda directory, _store: Knarr(directory),
+    ON_ETCD: lambda directory, store: Knarr(directory, store.flags),
+    "the embedded store": lambda directory, _store: Knarr(directory),
 }
 
 
@@ -70,4 +71,11 @@ def measure(directory: Path) -> list[Figure]:
             if stored(side) < pods:
                 raise Unavailable(f"{name} has only {stored(side)} pods after its restart")
             figures.append(Figure(f"server killed with {pods:,} pods stored, until /readyz", "s", {name: seconds}))
-    return figures
+    return [relative(figure) for figure in merged(figures) if all(figure.values.values())]
+
+
+def relative(figure: Figure) -> Figure:
+    """knarr on etcd as a multiple of the others, whose own figures are those of the part `rates`."""
+    others = {name: value for name, value in figure.values.items() if name != ON_ETCD}
+    ratios = {f"times {name}": figure.values[ON_ETCD] / value for name, value in others.items()}
+    return Figure(figure.label, figure.unit, ratios)

@@ -162,9 +162,8 @@ def measure(directory: Path) -> list[Figure]:
         with three(directory) as group:
             creates, waited = rates(lone, group), pauses(group)
             rows = [
-                ("create a pod: a single master", "requests/s", creates["lone"]),
-                ("create a pod: at the leader of three", "requests/s", creates["leader"]),
-                ("create a pod: at a follower", "requests/s", creates["follower"]),
+                ("create a pod at the leader", "% of one master's rate", creates["leader"] / creates["lone"] * 100),
+                ("create a pod at a follower", "% of one master's rate", creates["follower"] / creates["lone"] * 100),
                 ("`knarr join` until Ready: a node", "s", group.joined["node"]),
                 ("`knarr join` until Ready: a master", "s", group.joined["master"]),
                 (f"leader killed, until the next write: median of {KILLS}", "s", median(waited)),
