@@ -30,6 +30,8 @@ PARTS = {
     "rules": "bench.scheduler:measure_rules",
     "scaling": "bench.limits.scaling:measure",
     "isolation": "bench.limits.isolation:measure",
+    "logs": "bench.logs.store:measure",
+    "logs-idle": "bench.logs.idle:measure",
     "network": "bench.network:measure",
     "images": "bench.images:measure",
     "install": "bench.install:measure",

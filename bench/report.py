@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from bench.results import KNARR, KUBERNETES, Figure, Origin, Section, merged
+from bench.results import KNARR, KUBERNETES, VICTORIALOGS, Figure, Origin, Section, merged
 
 MISSING = "-"
-COMPARED = [KUBERNETES, KNARR]
+PEERS = (KUBERNETES, VICTORIALOGS)
 
 
 def number(value: float | None) -> str:
@@ -18,25 +18,25 @@ def number(value: float | None) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def ratio(figure: Figure) -> str:
-    """knarr's value relative to Kubernetes'."""
-    peer, knarr = figure.values.get(KUBERNETES), figure.values.get(KNARR)
+def ratio(figure: Figure, name: str = KUBERNETES) -> str:
+    """knarr's value relative to the peer's."""
+    peer, knarr = figure.values.get(name), figure.values.get(KNARR)
     if not peer or not knarr:
         return MISSING
     return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
 
 
 def table(figures: Sequence[Figure]) -> str:
-    """A table of Kubernetes and knarr also has their ratio."""
+    """A table of a peer and knarr also has their ratio."""
     rows = merged(figures)
     columns = list(dict.fromkeys(name for figure in rows for name in figure.values))
-    compares = sorted(columns) == COMPARED
-    if compares:
-        columns = COMPARED
-    head = [*columns, "ratio"] if compares else columns
+    peer = next((name for name in PEERS if set(columns) == {name, KNARR}), None)
+    if peer:
+        columns = [peer, KNARR]
+    head = [*columns, "ratio"] if peer else columns
     lines = [_line("", "unit", *head), _line("---", "---", *["---:"] * len(head))]
     for figure in rows:
-        cells = [number(figure.values.get(name)) for name in columns] + ([ratio(figure)] if compares else [])
+        cells = [number(figure.values.get(name)) for name in columns] + ([ratio(figure, peer)] if peer else [])
         lines.append(_line(figure.label, figure.unit, *cells))
     return "\n".join(lines)
 

@@ -1,0 +1,1 @@
+"""The log store beside VictoriaLogs, and what it adds to an idle agent."""
