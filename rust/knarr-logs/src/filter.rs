@@ -95,6 +95,10 @@ impl Filter {
             && selector.matches(source)
     }
 
+    pub(crate) fn reads_texts(&self) -> bool {
+        self.grep.is_some() || !self.conditions.is_empty()
+    }
+
     pub(crate) fn overlaps(&self, span: Span) -> bool {
         self.since.is_none_or(|since| span.max >= since) && self.until.is_none_or(|until| span.min < until)
     }

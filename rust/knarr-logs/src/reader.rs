@@ -1,13 +1,14 @@
 //! [`Reader`]: the selected lines of all logs, merged by time. The lines of one log keep their order.
 //!
-//! It works in rounds. A round has the lines that were stored when it began, and holds one block for each log that has
-//! lines at the time it has reached. So its memory does not grow with the store.
+//! It works in rounds. A round has the lines that were stored when it began, and holds a piece of a block for each log
+//! that has lines at the time it has reached. So its memory does not grow with the store.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,10 +19,12 @@ use crate::losses::{Notice, Reason};
 use crate::segment::{Blocks, Segment};
 use crate::store::Store;
 
-/// Bytes of text that one call of `read` decompresses, about: some 30 ms.
-const READ_BYTES_MAX: usize = 32 << 20;
-/// What a block costs beside its text, in bytes of text.
-const BLOCK_COST_BYTES: usize = 4096;
+/// After this long, a call of `read` begins no other block, so that searches take turns. Without a
+/// pattern or condition, the sink is full before.
+const READ_TIME_MAX: Duration = Duration::from_millis(30);
+/// The logs of a round share this much for their next lines. A block with more than its share is scanned again.
+const HELD_BYTES_MAX: usize = 8 << 20;
+const SHARE_BYTES_MIN: usize = 8 << 10;
 
 pub trait Sink {
     /// `number`: that of the line in its log.
@@ -58,6 +61,8 @@ struct Round {
     parts: Vec<Part>,
     /// The time of each part's next line, or a lower bound.
     earliest: BinaryHeap<Reverse<(i64, usize)>>,
+    /// Parts that have an open segment.
+    open: usize,
 }
 
 /// What a round has left of one log.
@@ -82,17 +87,14 @@ struct Part {
 pub(crate) struct Scanner {
     decoder: Decoder,
     payload: Vec<u8>,
+    /// The last block.
+    pub batch: Batch,
 }
 
 impl Scanner {
-    /// Decodes the block into `batch`. None if it is damaged.
-    pub fn scan(
-        &mut self,
-        blocks: &Blocks,
-        (offset, header): &(u64, Header),
-        filter: &Filter,
-        batch: &mut Batch,
-    ) -> Option<Vec<Hit>> {
+    /// None if the block is damaged.
+    pub fn scan(&mut self, blocks: &Blocks, (offset, header): &(u64, Header), filter: &Filter) -> Option<Vec<Hit>> {
+        let batch = &mut self.batch;
         blocks.read_payload(*offset, header, &mut self.payload).ok()?;
         self.decoder.texts(header, &self.payload, batch)?;
         let mut hits = filter.find(&batch.texts);
@@ -123,22 +125,25 @@ impl Reader {
     /// Gives lines to the sink until it is full or some work is done. Never waits for new lines.
     pub fn read(&mut self, sink: &mut dyn Sink) -> Progress {
         let mut round = self.round.take().unwrap_or_else(|| self.plan(sink));
-        let mut cost = 0;
+        let (deadline, mut is_late) = (Instant::now() + READ_TIME_MAX, false);
         while !sink.is_full()
-            && cost < READ_BYTES_MAX
+            && !is_late
             && let Some(Reverse((_, index))) = round.earliest.pop()
         {
             let part = &mut round.parts[index];
+            round.open -= usize::from(part.blocks.is_some());
             if let Some((line, text)) = part.hits.pop_front() {
                 let number = part.first_line + line as u64;
                 sink.line(&part.segments[0].source, number, part.batch.line(line, text));
                 self.positions.0.insert(part.log, number + 1);
             } else {
-                cost += BLOCK_COST_BYTES + part.next_block.map_or(0, |(_, header)| header.raw_bytes as usize);
-                part.load(&self.store.directory, &self.filter, &mut self.scanner, sink);
+                let share = (HELD_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
+                part.load(&self.store.directory, &self.filter, &mut self.scanner, share, sink);
+                is_late = self.filter.reads_texts() && Instant::now() > deadline;
             }
             if let Some(time) = part.next_time(&self.filter, sink) {
                 round.earliest.push(Reverse((time, index)));
+                round.open += usize::from(part.blocks.is_some());
             } else {
                 self.positions.0.insert(part.log, part.end_line);
                 self.offsets.insert(part.log, part.offset);
@@ -187,26 +192,26 @@ impl Reader {
         self.offsets.retain(|log, _| positions.contains_key(log));
         (self.positions, self.expects_all) = (Positions(positions), true);
         let earliest = parts.iter().enumerate().map(|(index, part)| Reverse((part.segments[0].span.min, index)));
-        Round { earliest: earliest.collect(), parts }
+        Round { earliest: earliest.collect(), parts, open: 0 }
     }
 }
 
 impl Part {
     /// Opens the first segment, or scans its next block.
-    fn load(&mut self, directory: &Path, filter: &Filter, scanner: &mut Scanner, sink: &mut dyn Sink) {
+    fn load(&mut self, directory: &Path, filter: &Filter, scanner: &mut Scanner, share: usize, sink: &mut dyn Sink) {
         let segment = &self.segments[0];
         if let (Some(blocks), Some(block)) = (&self.blocks, self.next_block.take()) {
             self.first_line = block.1.place.first_line;
             // Compaction can have merged the block with lines that were read before, or that came after the round began.
             let lines = self.next_line..block.1.end_line().min(segment.end_line);
-            match scanner.scan(blocks, &block, filter, &mut self.batch) {
-                Some(hits) => {
-                    let is_new = |(index, _): &Hit| lines.contains(&(self.first_line + *index as u64));
-                    self.hits = hits.into_iter().filter(is_new).collect();
-                }
-                None => sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start)),
-            }
             self.next_line = lines.end;
+            let Some(mut hits) = scanner.scan(blocks, &block, filter) else {
+                return sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start));
+            };
+            hits.retain(|(index, _)| lines.contains(&(self.first_line + *index as u64)));
+            if let Some(rest) = self.hold(&scanner.batch, hits, share) {
+                (self.next_line, self.next_block) = (self.first_line + rest as u64, Some(block));
+            }
             return;
         }
         if !filter.overlaps(segment.span) {
@@ -230,10 +235,27 @@ impl Part {
         }
     }
 
+    /// Copies the first hits, up to about `share` bytes. Returns the index of the first line that did not fit.
+    fn hold(&mut self, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<usize> {
+        self.batch = scanned.without_texts();
+        for (index, text) in hits {
+            let start = self.batch.texts.len();
+            if start + self.hits.len() * size_of::<Hit>() >= share {
+                return Some(index);
+            }
+            self.batch.texts.extend_from_slice(&scanned.texts[text]);
+            self.hits.push_back((index, start..self.batch.texts.len()));
+        }
+        None
+    }
+
     /// The time of the next hit, or a time before it. None at the end of the part.
     fn next_time(&mut self, filter: &Filter, sink: &mut dyn Sink) -> Option<i64> {
         if let Some((index, _)) = self.hits.front() {
             return Some(self.batch.times[*index]);
+        }
+        if let Some((_, header)) = self.next_block {
+            return Some(header.span.min);
         }
         if let Some(blocks) = &mut self.blocks {
             let segment = &self.segments[0];

@@ -10,7 +10,6 @@ use base64::engine::general_purpose::STANDARD;
 use knarr_value::json::write_str;
 use knarr_value::time::Timestamp;
 
-use crate::block::Batch;
 use crate::filter::Filter;
 use crate::line::{Line, NANOS_PER_SECOND, Source, now};
 use crate::losses::Notice;
@@ -107,15 +106,14 @@ impl Search {
         // The reader reports what cannot be read, if it is among the last lines.
         let Ok(mut blocks) = segment.blocks(&self.store.directory) else { return };
         let headers: Vec<_> = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
-        let mut batch = Batch::default();
         for block in headers.iter().rev() {
             if !filter.overlaps(block.1.span) {
                 continue;
             }
-            let hits = self.reader.scanner.scan(&blocks, block, filter, &mut batch).unwrap_or_default();
+            let hits = self.reader.scanner.scan(&blocks, block, filter).unwrap_or_default();
             let in_round =
                 hits.iter().filter(|(index, _)| block.1.place.first_line + (*index as u64) < segment.end_line);
-            times.extend(in_round.map(|(index, _)| batch.times[*index]));
+            times.extend(in_round.map(|(index, _)| self.reader.scanner.batch.times[*index]));
             if times.len() >= count.saturating_mul(2) {
                 filter.since = Some(keep_newest(times, count));
             }

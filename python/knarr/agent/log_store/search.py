@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from knarr._core import LogSearch
 
 CONTENT_TYPE = "application/x-ndjson"
-SEARCHES_MAX = 16
-"""Searches that read stored lines at a time. Each holds a block of every container that it selects."""
+SEARCHES_MAX = 128
+"""Searches that read stored lines at a time, each with some 8 MiB. One user has fewer, even at several masters."""
 FOLLOWERS_MAX = 256
 THREADS = 2
 """All searches share them, so they never take more of the node's cores."""
@@ -69,7 +69,12 @@ class LogSearches:
                         has_turn = await self._reading.acquire()
                 except TimeoutError:
                     yield b"\n"
-            while (result := await loop.run_in_executor(self._threads, search.read)) is not None:
+            while True:
+                reading = loop.run_in_executor(self._threads, search.read)
+                while not (await asyncio.wait((reading,), timeout=KEEP_ALIVE_SECONDS))[0]:
+                    yield b"\n"
+                if (result := reading.result()) is None:
+                    return
                 records, is_idle = result
                 if is_idle and has_turn:
                     has_turn = False

@@ -100,6 +100,17 @@ fn logs_are_merged_by_time_and_cut_by_range_tail_and_limit() {
 }
 
 #[test]
+fn many_logs_are_merged_in_pieces_of_their_blocks() {
+    let mut node = Node::new();
+    let paths: Vec<_> = (0..40).map(|pod| node.start(&format!("pod-{pod}"))).collect();
+    let lines: Vec<_> = (0..40 * 100).map(|number| format!("{number:4000}")).collect();
+    for (index, line) in lines.iter().enumerate() {
+        node.print(&paths[index % 40], [line]);
+    }
+    assert!(node.messages() == lines);
+}
+
+#[test]
 fn the_tail_is_exact_among_lines_with_the_same_time() {
     let node = Node::new();
     let path = node.start("web");
