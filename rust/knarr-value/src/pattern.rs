@@ -128,16 +128,23 @@ fn unlike_go(pattern: &str) -> Option<String> {
 pub fn translate(pattern: &str) -> String {
     let chars: Vec<char> = pattern.chars().collect();
     let mut out = String::with_capacity(pattern.len() + 16);
-    let (mut at, mut in_class) = (0, false);
+    let (mut at, mut in_class, mut is_class) = (0, false, false);
     while let Some(&c) = chars.get(at) {
         at += 1;
+        let follows_class = std::mem::take(&mut is_class);
         match c {
-            '\\' => at = escape(&chars, at, in_class, &mut out),
+            '\\' => {
+                is_class = chars.get(at).is_some_and(|next| "dDwWsSpP".contains(*next));
+                at = escape(&chars, at, in_class, &mut out);
+            }
+            // No range begins at a class, as in `[\w-.]`.
+            '-' if in_class && follows_class && chars.get(at) != Some(&'-') => out.push_str("\\-"),
             '[' if in_class => match named_class(&chars[at..]) {
                 Some(length) => {
                     out.push('[');
                     out.extend(&chars[at..at + length]);
                     at += length;
+                    is_class = true;
                 }
                 None => out.push_str("\\["),
             },
@@ -216,6 +223,23 @@ fn escape(chars: &[char], at: usize, in_class: bool, out: &mut String) -> usize 
             out.push_str(&format!("\\x{{{:x}}}", u32::from_str_radix(&octal, 8).unwrap_or(0)));
             return at + octal.len();
         }
+        'p' | 'P' | 'x' if chars.get(at + 1) == Some(&'{') => {
+            let end = chars[at..].iter().position(|&c| c == '}').map_or(chars.len(), |length| at + length + 1);
+            let is_negated = c != 'x' && chars.get(at + 2) == Some(&'^');
+            out.extend([
+                '\\',
+                if !is_negated {
+                    c
+                } else if c == 'p' {
+                    'P'
+                } else {
+                    'p'
+                },
+                '{',
+            ]);
+            out.extend(&chars[at + 2 + usize::from(is_negated)..end]);
+            return end;
+        }
         '<' | '>' => out.push(c),
         c => {
             out.push('\\');
@@ -249,6 +273,13 @@ mod tests {
             (r"\bfoo\b", "a foo b", true),
             (r"^\<$", "<", true),
             (r"^\101$", "A", true),
+            (r"^\p{L}+$", "é", true),
+            (r"^\p{^Greek}$", "α", false),
+            (r"^\x{FFFD}$", "\u{fffd}", true),
+            (r"^[\w-.]+$", "a-b.c", true),
+            (r"^[\s-_]$", "A", false),
+            (r"^[[:alpha:]-_]+$", "a-_", true),
+            (r"^[\p{L}-_]+$", "é-_", true),
             (r"^[^\s]+$", "a b", false),
             (r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$", "*", true),
         ];
