@@ -3,7 +3,9 @@ directory stand for a runtime's. The store's own rules are tested in rust/knarr-
 
 from __future__ import annotations
 
+import asyncio
 import json
+import shutil
 import subprocess
 import sys
 import time
@@ -19,7 +21,7 @@ from knarr.agent.logs import normal_time
 from knarr.agent.pressure import THRESHOLDS, Seen
 from knarr.kits.log_query import LogQuery
 from knarr.kits.log_settings import LogSettings
-from polling import eventually
+from polling import eventually, until
 
 GIB = 1 << 30
 POD = {"metadata": {"namespace": "shop", "name": "web", "uid": "u"}, "spec": {"containers": [{"name": "app"}]}}
@@ -86,6 +88,26 @@ async def test_a_store_that_cannot_open_stops_no_pod_and_catches_up_later(collec
     line, end = await records(LogSearches(collector, "a").search(LogQuery()))
     assert (line["message"], end, collector.pod_directories()) == ("early", {"end": True}, {})
     assert collector.metrics()["knarr_logs_stored_lines"] == 1
+
+
+async def test_a_search_warns_while_lines_cannot_be_stored_and_a_removed_store_is_created_again(collector, tmp_path):
+    await collector.open()
+    shutil.rmtree(tmp_path / "agent/log-store")
+    await collector.expect(POD, "app", 0)
+    write(tmp_path, "waiting")
+    searches = LogSearches(collector, "a")
+    await until(lambda: collector.store.stats()["problem"])
+    notice, end = await records(searches.search(LogQuery(namespace="other")))
+    assert (notice["notice"]["reason"], end) == ("Failing", {"end": True})
+    assert "shop" not in notice["notice"]["message"]
+
+    running = asyncio.create_task(collector.run())
+    try:
+        await until(lambda: collector.store.stats()["lines"])
+    finally:
+        running.cancel()
+        await asyncio.gather(running, return_exceptions=True)
+    assert [each["message"] for each in await records(searches.search(LogQuery())) if "time" in each] == ["waiting"]
 
 
 async def test_a_node_that_collects_nothing_says_so_and_still_removes_files(tmp_path):

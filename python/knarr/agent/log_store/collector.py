@@ -96,9 +96,11 @@ class LogCollector:
         config, store = self._config, self.store
         if store is None or config.logs is None:
             return self.problem
-        stats, disk = store.stats(), shutil.disk_usage(config.log_store_dir)
+        stats = store.stats()
         thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
         try:
+            config.log_store_dir.mkdir(0o700, exist_ok=True)  # somebody may have removed it to free space
+            disk = shutil.disk_usage(config.log_store_dir)
             store.set_max_bytes(budget(config.logs.max_bytes, stats["bytes"], Seen(disk.free, disk.total), thresholds))
         except OSError as error:
             return str(error)

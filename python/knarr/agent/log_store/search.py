@@ -14,7 +14,7 @@ from knarr.kits.log_query import LogQuery
 from .collector import LogCollector
 
 if TYPE_CHECKING:
-    from knarr._core import LogSearch
+    from knarr._core import LogSearch, LogStore
 
 CONTENT_TYPE = "application/x-ndjson"
 SEARCHES_MAX = 128
@@ -42,7 +42,7 @@ class LogSearches:
         if self._open >= SEARCHES_MAX + FOLLOWERS_MAX:
             raise TooManySearches("this node has too many log searches")
         store = self._collector.store
-        return self._without_store() if store is None else self._records(store.search(query.compile()))
+        return self._without_store() if store is None else self._records(store, store.search(query.compile()))
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
@@ -59,10 +59,13 @@ class LogSearches:
         notice = {"node": self._node, "reason": reason, "message": message, "lines": 0}
         return json.dumps({"notice": notice}, separators=(",", ":")).encode() + b"\n"
 
-    async def _records(self, search: LogSearch) -> AsyncIterator[bytes]:
+    async def _records(self, store: LogStore, search: LogSearch) -> AsyncIterator[bytes]:
         loop, has_turn, sent_at = asyncio.get_running_loop(), False, time.monotonic()
         self._open += 1
         try:
+            # The problem is not quoted, because it can name a pod of another namespace.
+            if (await asyncio.to_thread(store.stats))["problem"]:
+                yield self._notice("Failing", "new lines may be missing, because its log store fails; see knarr status")
             while not has_turn:
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_SECONDS):
