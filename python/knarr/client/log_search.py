@@ -84,7 +84,8 @@ class LogNotice(UserWarning):
 
     def __str__(self) -> str:
         where = f"node {self.node}: " if self.node else ""
-        return where + self.message + (f" (lines: {self.lines})" if self.lines else "")
+        adds_count = self.lines and not self.message.startswith(f"{self.lines} line")
+        return where + self.message + (f" (lines: {self.lines})" if adds_count else "")
 
 
 class PartialResult(Exception):

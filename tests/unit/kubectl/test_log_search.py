@@ -88,6 +88,11 @@ def test_control_characters_are_exact_in_a_pipe_and_escaped_on_a_terminal(server
     assert first.isprintable() and json.loads(first)["message"] == text
 
 
+def test_a_warning_gives_the_number_of_lost_lines_once(server, logs):
+    server.add("a", stored(b'{"notice":{"reason":"Damaged","message":"7 lines were lost","lines":7}}\n', line("a", 1)))
+    assert logs("--history") == (0, b"a1\n", "Warning: node a: 7 lines were lost\n")
+
+
 def test_a_partial_result_fails_after_its_lines(server, logs):
     server.add("a", stored(line("a", 1, truncated=True)))
     server.register("b", "127.0.0.1", 1)
