@@ -24,6 +24,7 @@ const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
 /// The lines of a segment span at most this part of the retention time.
 const SEGMENTS_PER_AGE: i64 = 8;
+const EIO: i32 = 5;
 
 /// A log whose files exist.
 struct Followed {
@@ -82,7 +83,9 @@ impl Collector {
         let mut catalog = catalog.lock();
         let (mut last, mut damaged): (Option<(Box<Preamble>, Segment, bool)>, _) = (None, false);
         for &id in ids {
-            match Segment::load(directory, id)? {
+            let loaded = Segment::load(directory, id);
+            let is_bad_sector = loaded.as_ref().is_err_and(|error| error.raw_os_error() == Some(EIO));
+            match if is_bad_sector { Loaded::Damaged } else { loaded? } {
                 Loaded::Intact { mut segment, mut preamble, cut } => {
                     let source = Source { node: node.clone(), ..Source::clone(&segment.source) };
                     let same = last.as_ref().map(|last| &last.0.source).filter(|known| ***known == source);

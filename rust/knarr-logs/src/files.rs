@@ -15,8 +15,10 @@ use memchr::memchr;
 
 use crate::line::nanos;
 
-/// So much of the first record identifies a file. It includes the time.
+/// So much of the first record identifies a file, if it includes the time.
 const ID_BYTES: usize = 128;
+/// 16 KiB of text, with every byte escaped.
+const DOCKER_RECORD_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) struct LogFile {
     pub file: File,
@@ -36,10 +38,32 @@ impl LogFile {
         let mut head = [0; ID_BYTES];
         let read = file.read_at(&mut head, 0)?;
         let Some(end) = memchr(b'\n', &head[..read]).or((read == ID_BYTES).then_some(read)) else { return Ok(None) };
-        let (id, metadata) = (crc32fast::hash(&head[..end]).max(1), file.metadata()?);
+        let metadata = file.metadata()?;
+        let id = if end == ID_BYTES && head.starts_with(b"{\"log\":") {
+            let Some(id) = docker_id(&file, metadata.ino())? else { return Ok(None) };
+            id
+        } else {
+            crc32fast::hash(&head[..end])
+        };
+        let id = id.max(1);
         let (len, modified, inode) = (metadata.len(), nanos(metadata.modified()?), metadata.ino());
         Ok(Some(LogFile { file, id, len, modified, renamed_while_open: false, inode }))
     }
+}
+
+/// Docker writes the time last, so all of the first record counts. The parts of a long line can be equal and have the
+/// same time, so the inode counts too.
+fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
+    let mut record = Vec::new();
+    for len in [4 << 10, DOCKER_RECORD_BYTES_MAX] {
+        read_at(file, 0, len, &mut record)?;
+        if let Some(end) = memchr(b'\n', &record).or((record.len() == DOCKER_RECORD_BYTES_MAX).then_some(len)) {
+            record.truncate(end);
+            record.extend(inode.to_le_bytes());
+            return Ok(Some(crc32fast::hash(&record)));
+        }
+    }
+    Ok(None)
 }
 
 /// All files that have records, oldest first.

@@ -162,7 +162,8 @@ fn no_line_is_lost_or_stored_twice_across_rotations_and_crashes() {
             std::os::unix::fs::symlink(&file, &path).unwrap();
         }
         let (mut open_lines, mut expected, mut rotations) = ([String::new(), String::new()], Vec::new(), 0);
-        let mut began = [0; 2];
+        // Docker's records then begin alike.
+        let (mut began, width) = ([0; 2], if seed % 4 == 3 { 200 } else { 0 });
         for step in 0..300 {
             let index = rng.below(2) as usize;
             // A line may be in two files, but not in three.
@@ -197,7 +198,7 @@ fn no_line_is_lost_or_stored_twice_across_rotations_and_crashes() {
                 }
                 _ => {
                     let (stream, text, is_partial) =
-                        (["stdout", "stderr"][index], format!("{step};"), rng.below(3) == 0);
+                        (["stdout", "stderr"][index], format!("{step:>width$};"), rng.below(3) == 0);
                     if is_docker {
                         node.time += 1001;
                         let log = if is_partial { text.clone() } else { format!("{text}\n") };
