@@ -9,6 +9,7 @@ import ipaddress
 import logging
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,7 @@ from knarr.apiserver import bootstrap
 from knarr.apiserver.bootstrap.objects import publish_client_ca
 from knarr.apiserver.local import Local
 from knarr.apiserver.policies import TypeChecks
+from knarr.errors import StatusError
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer, Options
@@ -24,6 +26,11 @@ log = logging.getLogger("knarr.apiserver")
 
 _PERIOD: Final = 1.0  # seconds between two checks of which masters can serve; one that cannot is removed within 5
 _REPAIR: Final = 10.0  # seconds between two looks at whether the endpoints are still as written (kube-apiserver's)
+_API_SERVICE: Final = {
+    "apiVersion": "v1",
+    "kind": "Service",
+    "metadata": {"namespace": "default", "name": "kubernetes"},
+}
 
 
 class Leading:
@@ -34,6 +41,7 @@ class Leading:
         self._options = options
         self._term = 0
         self._published: tuple[list[str], float] = ([], 0.0)
+        self._pending: dict[Callable[[Local], None], str] = {}  # the writes of this term, each with its last error
         self._types = TypeChecks(server)
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="knarr-leading")
@@ -59,16 +67,35 @@ class Leading:
         local = Local(handle, self._server.plurals, *self._server.local.user)
         options = self._options
         if term != self._term:
-            network = ipaddress.ip_network(options.service_cidr)
-            bootstrap.ensure(local, network, options.port)
-            publish_client_ca(local, (Path(options.pki_dir) / "ca.crt").read_text())
+            self._pending = {self._ensure_objects: "", self._publish_client_ca: ""}
             self._published = ([], 0.0)
             self._term = term
+        self._write_pending(local)
         masters, written = self._masters(), self._published[1]
         if masters != self._published[0] or time.monotonic() - written > _REPAIR:
             bootstrap.publish(local, masters, options.port)
             self._published = (masters, time.monotonic())
         self._types.look(local)
+
+    def _write_pending(self, local: Local) -> None:
+        """In an existing cluster, its admission policies or webhooks may reject these writes. The server must still
+        serve, or nobody could correct those. So a rejected write is logged, and repeated at the next look."""
+        for write, last_error in list(self._pending.items()):
+            try:
+                write(local)
+                del self._pending[write]
+            except StatusError as error:
+                if local.get(_API_SERVICE) is None:
+                    raise
+                self._pending[write] = str(error)
+                if str(error) != last_error:
+                    log.warning("could not write a bootstrap object", extra={"error": str(error)})
+
+    def _ensure_objects(self, local: Local) -> None:
+        bootstrap.ensure(local, ipaddress.ip_network(self._options.service_cidr), self._options.port)
+
+    def _publish_client_ca(self, local: Local) -> None:
+        publish_client_ca(local, (Path(self._options.pki_dir) / "ca.crt").read_text())
 
     def _masters(self) -> list[str]:
         """The addresses that can currently serve the API, as far as the leader knows."""

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+import pytest
+from knarr import Cluster
 from knarr.apiserver.bootstrap.objects import mend, publish_client_ca
+from polling import DEADLINE_SECONDS
 
 GET = {"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}
 LIST = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}
@@ -47,3 +51,21 @@ def test_the_ca_of_clients_is_published_beside_what_others_have_added() -> None:
     local.get.return_value = created | {"data": {"client-ca-file": "theirs\n", "other": "x"}}
     publish_client_ca(local, "ours\n")
     assert local.update.call_args.args[0]["data"] == {"client-ca-file": "ours\ntheirs\n", "other": "x"}
+
+
+@pytest.mark.parametrize(
+    "target", ["configmaps/extension-apiserver-authentication", "clusterroles/system:node-bootstrapper"]
+)
+def test_the_server_starts_although_a_webhook_blocks_a_bootstrap_object(tmp_path: Path, target: str) -> None:
+    rule = {"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE"], "resources": [target.split("/")[0]]}
+    webhook = {"name": "down.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"], "rules": [rule]}
+    webhook["clientConfig"] = {"service": {"namespace": "default", "name": "none"}}
+    configuration = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
+    configuration |= {"metadata": {"name": "down"}, "webhooks": [webhook]}
+    namespace = "kube-system" if target.startswith("configmaps") else None
+    with Cluster(tmp_path, controllers=()) as cluster:
+        cluster.client.delete(target, namespace=namespace)
+        cluster.client.create(configuration)
+    with Cluster(tmp_path, controllers=()) as cluster:
+        cluster.client.delete(configuration)
+        cluster.client.wait(target, "create", namespace=namespace, timeout=DEADLINE_SECONDS)
