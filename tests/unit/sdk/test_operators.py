@@ -12,9 +12,11 @@ from collections.abc import Iterator
 from datetime import datetime
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr import Cluster
+from knarr.client import Conflict
 from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.declare import Meta
 from knarr.controllers.runtime.main import RunConfig, serve
@@ -117,6 +119,14 @@ async def test_nothing_is_done_after_the_lease_is_lost(
         await serve(elected(cluster, controller(effect, workers=1)), asyncio.Event())
     assert len(began) == 1
     assert not any("data" in item for item in cluster.client.list("configmaps"))
+
+
+async def test_the_lease_is_released_although_a_cancelled_renewal_still_arrives() -> None:
+    client = AsyncMock()
+    client.get.side_effect = lambda *_: {"spec": {"holderIdentity": "me"}}
+    client.update.side_effect = [Conflict(409, "Conflict", "the object has been modified"), None]
+    await lease.Election(client, "test", "me").release()
+    assert [call.args[2]["spec"]["holderIdentity"] for call in client.update.await_args_list] == ["", ""]
 
 
 def test_the_log_names_the_resource_that_cannot_be_listed(cluster: Cluster) -> None:

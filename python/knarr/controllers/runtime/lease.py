@@ -111,12 +111,18 @@ class Election:
     async def release(self) -> None:
         """Release it, so that another candidate can take it at once."""
         try:
-            lease = await self._client.get(LEASES, self._name, _NAMESPACE)
-            if lease["spec"].get("holderIdentity") == self._identity:
-                lease["spec"] |= {"holderIdentity": "", "leaseDurationSeconds": 1}
-                await self._client.update(LEASES, self._name, lease, _NAMESPACE)
+            try:
+                await self._clear_holder()
+            except Conflict:  # the last renewal was cancelled, but had already been sent
+                await self._clear_holder()
         except ApiError as error:
             _log.info("could not release the lease", extra={"lease": self._name, "error": str(error)})
+
+    async def _clear_holder(self) -> None:
+        lease = await self._client.get(LEASES, self._name, _NAMESPACE)
+        if lease["spec"].get("holderIdentity") == self._identity:
+            lease["spec"] |= {"holderIdentity": "", "leaseDurationSeconds": 1}
+            await self._client.update(LEASES, self._name, lease, _NAMESPACE)
 
     async def _try(self) -> bool:
         now, sent = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"), time.monotonic()
