@@ -214,10 +214,12 @@ class Client(LogSearch):
         condition: Condition = "condition=Ready",
         *,
         namespace: str | None = None,
-        timeout: float = 60,  # noqa: ASYNC109 - a client without a loop has it too
+        timeout: float | None = 60,  # noqa: ASYNC109 - a client without a loop has it too
     ) -> Any:
         """Wait for a condition and return the object: `condition=Ready`, `jsonpath={.status.phase}=Running`, `create`,
-        `delete` (returns the last known state, or None), or a function of the object. Raises WaitTimeout, NotFound."""
+        `delete` (returns the last known state, or None), or a function of the object. timeout None: no limit. Raises
+        WaitTimeout, NotFound."""
+        timeout = math.inf if timeout is None else timeout
         there = condition != "delete"
         test = parse(condition) if condition not in ("create", "delete") else lambda _: there
         found = await self._kinds.target(target, "", namespace)

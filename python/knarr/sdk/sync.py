@@ -153,7 +153,7 @@ class SyncClient:
         condition: Condition = "condition=Ready",
         *,
         namespace: str | None = None,
-        timeout: float = 60,
+        timeout: float | None = 60,
     ) -> Any:
         return finish(self._client.wait(target, condition, namespace=namespace, timeout=timeout))
 

@@ -212,6 +212,10 @@ def test_time_runs_out_with_a_reason(client: SyncClient) -> None:
     assert caught.value.last.metadata.name == "never"
 
 
+def test_a_wait_needs_no_time_limit(client: SyncClient) -> None:
+    assert client.wait("namespace/default", "create", timeout=None).metadata.name == "default"
+
+
 def test_a_connection_that_cannot_be_made_says_what_to_do(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ConnectionFailed, match=r"https://127.0.0.1:1: nothing listens there"):
         Client.sync(Connection(("https://127.0.0.1:1",))).get("pod", "a")
