@@ -5,7 +5,7 @@
     healthy           ready, not deleted, and not about to be evicted
     allowed           healthy - desired healthy
 
-Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (`apiserver/routes/eviction.py`). A
+Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (the gateway's `eviction.rs`). A
 pod that still exists two minutes later counts again. Source: kubernetes `pkg/controller/disruption/disruption.go`.
 """
 
