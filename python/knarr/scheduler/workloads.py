@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
@@ -69,14 +70,14 @@ class Priorities:
 
     def resolve(self, item: Object) -> Object:
         """A new pod with the priority of its class. Other objects, and pods that have a priority, are not changed.
-        Raises InputError."""
+        An unknown class gives a warning, and no priority."""
         spec = item.get("spec")
         if item.get("kind", "Pod") != "Pod" or not isinstance(spec, dict) or spec.get("priority") is not None:
             return item
         name = spec.get("priorityClassName")
         if name and name not in self._classes:
-            pod = (item.get("metadata") or {}).get("name")
-            raise InputError(f"pod {pod}: the snapshot has no PriorityClass {name!r}")
+            warnings.warn(f"the snapshot has no PriorityClass {name!r}, so its pods have priority 0", stacklevel=1)
+            return item
         chosen = self._classes[name] if name else self._default
         if chosen is None:
             return item

@@ -85,12 +85,16 @@ def test_the_pods_of_a_deployment_are_spread() -> None:
     assert len(scores) == 2
 
 
+def test_a_pod_with_an_unknown_priority_class_is_placed_with_a_warning() -> None:
+    with pytest.warns(UserWarning, match="no PriorityClass 'none'"):
+        assert Snapshot([node("a")]).decide([pod("p", priorityClassName="none")]).nodes == ["a"]
+
+
 def test_what_cannot_be_placed_is_rejected() -> None:
     for item, message in (
         ({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}, "ConfigMap c has no pods to place"),
         (workload("DaemonSet"), "DaemonSet web is not supported"),
         (workload("Deployment", replicas="3"), "replicas of a Deployment must be a whole number"),
-        (pod("p", priorityClassName="none"), "no PriorityClass 'none'"),
     ):
         with pytest.raises(InputError, match=message):
             Snapshot([node("a")]).decide([item])
