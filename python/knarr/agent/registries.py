@@ -68,16 +68,23 @@ def read(path: Path) -> dict[str, Registry]:
     except (OSError, ValueError) as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
     found: dict[str, Registry] = {}
-    for document, duplicates in documents:
-        if not isinstance(document, Mapping):
-            raise AgentError(f"{path} must map the names of registries to their settings", hint)
-        for name in (*duplicates, *(name for name in document if name in found)):
-            raise AgentError(f"{path}: {name} occurs twice", "merge the two entries")
-        for name, fields in document.items():
-            wrong = "write the host without a scheme" if "://" in name else _mistake(fields)
-            if wrong:
-                raise AgentError(f"{path}: {name}: {wrong}", hint)
-            found[name] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
+    document, duplicates = documents[0] if documents else (None, ())
+    if not isinstance(document := document or {}, Mapping):
+        raise AgentError(f"{path} must map the names of registries to their settings", hint)
+    # Released versions accept these, so they must not stop a node.
+    doubts = [f"{name} occurs twice, and only the last one counts" for name in duplicates]
+    if any(later for later, _ in documents[1:]):
+        doubts.append("only the first YAML document counts")
+    for name, fields in document.items():
+        if wrong := _mistake(fields):
+            raise AgentError(f"{path}: {name}: {wrong}", hint)
+        if "://" in name:
+            doubts.append(f"{name} matches no registry; write the host without a scheme")
+        if fields.get("password") and not fields.get("username"):
+            doubts.append(f"{name}: a password needs a username")
+        found[name] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
+    for doubt in doubts:
+        log.warning("a part of a file has no effect: path=%s reason=%s", path, doubt)
     return found
 
 
@@ -89,8 +96,6 @@ def _mistake(fields: Any) -> str:
             return f"unknown field {name}"
         if not isinstance(value, FIELDS[name]):
             return f"{name} has the wrong type: {'write a list' if FIELDS[name] is list else 'put the text in quotes'}"
-    if fields.get("password") and not fields.get("username"):
-        return "a password needs a username"
     for mirror in fields.get("mirrors", ()):
         if urlsplit(str(mirror)).scheme not in ("http", "https"):
             return f"mirror {mirror} is not a URL such as https://HOST:PORT"

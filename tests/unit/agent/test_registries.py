@@ -50,10 +50,6 @@ def test_containerd_gets_a_file_for_each_registry(tmp_path: Path) -> None:
         ("x: 5", "x: has no fields"),
         ("x: {user: a}", "x: unknown field user"),
         ("x: {username: 5}", "x: username has the wrong type"),
-        ("x: {username: a}\nx: {mirrors: []}", "x occurs twice"),
-        ("x: {username: a}\n---\nx: {mirrors: []}", "x occurs twice"),
-        ("https://x: {username: a}", "write the host without a scheme"),
-        ("x: {password: a}", "x: a password needs a username"),
         ("x: {mirrors: [a.example]}", "x: mirror a.example is not a URL"),
         ("x: {ca: /no/such/file}", "x: ca: there is no file /no/such/file"),
     ],
@@ -71,9 +67,26 @@ def test_a_mistake_is_named_and_changes_nothing(text: str, mistake: str, tmp_pat
     assert known.login("a") == {"username": "u", "password": ""}
 
 
-def test_every_document_of_a_utf16_file_counts(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("x: {username: a}\nx: {mirrors: []}", "x occurs twice"),
+        ("---\nx: {username: a}", "only the first YAML document counts"),
+        ("https://x: {username: a}", "write the host without a scheme"),
+        ("x: {password: a}", "x: a password needs a username"),
+    ],
+)
+def test_a_part_without_effect_gets_a_warning(text, warning, tmp_path, caplog):
     path = tmp_path / "registries.yaml"
-    path.write_text("a: {username: u}\n---\nb: {username: v}\n", encoding="utf-16")
+    path.write_text("a: {username: u}\n" + text)
+    known = Registries(path)
+    known.load()
+    assert warning in caplog.text and known.login("a") == {"username": "u", "password": ""}
+
+
+def test_a_utf16_file_is_read(tmp_path: Path) -> None:
+    path = tmp_path / "registries.yaml"
+    path.write_text("a: {username: u}\nb: {username: v}\n", encoding="utf-16")
     known = Registries(path)
     known.load()
     assert [known.login(host) for host in "ab"] == [{"username": name, "password": ""} for name in "uv"]
