@@ -127,7 +127,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
                 missing_ok=True,
             )
         )
-    if well:
+    if well or ready is None:  # a new node has its grace period to report
         return plan
     plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN)
     _unready(views, plan, node, now)

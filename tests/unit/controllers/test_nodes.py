@@ -223,3 +223,13 @@ def test_a_pod_whose_status_cannot_be_written_does_not_keep_others_on_a_tainted_
     for _ in range(2):
         w.step("taint-eviction", "/n1")
     assert [pod["metadata"]["name"] for pod in w.of(PODS) if "deletionTimestamp" in pod["metadata"]] == ["good"]
+
+
+def test_the_pods_of_a_node_that_has_not_reported_yet_stay_ready_for_its_grace_period() -> None:
+    nodes = Nodes({"a": "z"})
+    nodes.zones["new"], nodes.dead = "z", {"new"}
+    nodes.world.put(NODES, {"metadata": {"name": "new"}, "spec": {}})
+    put_pod(nodes, "p", "new", FOR_A_WHILE)
+    for seconds, ready in ((30, "True"), (60, "False")):
+        nodes.go(seconds)
+        assert nodes.world.of(PODS)[0]["status"]["conditions"][0]["status"] == ready
