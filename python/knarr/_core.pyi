@@ -343,11 +343,18 @@ _Decided = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
 """The position of each pod's node or -1 (int32), why pods have no node, and evicted pods: namespace, name, node."""
 
 @final
+class Decoder:
+    """Decodes and defaults objects of some core kinds, as the server does. kinds: results of `Kind.encode`. Raises
+    ValueError."""
+
+    def __new__(cls, kinds: Sequence[bytes]) -> Decoder: ...
+
+@final
 class Snapshot:
     """A cluster in memory, in which the scheduler places pods. It works without the GIL. configuration: a
     KubeSchedulerConfiguration; raises ValueError with one line for each wrong field."""
 
-    def __new__(cls, seed: int = 0, configuration: bytes | None = None) -> Snapshot: ...
+    def __new__(cls, decoder: Decoder, seed: int = 0, configuration: bytes | None = None) -> Snapshot: ...
     @staticmethod
     def kinds() -> list[str]:
         """The kinds that matter: `replicasets.apps`."""
@@ -516,7 +523,7 @@ class Pending:
 class Transport:
     """Requests to an API server. fail(code, body, retry_after) creates the exceptions; code 0 means that there was no
     response. object: the class of dict for JSON objects. login: token, file, basic, certificate and key (files), or
-    command, arguments, environment, info, install_hint. Raises ValueError for invalid settings."""
+    command, arguments, environment, info, install_hint, interactive. Raises ValueError for invalid settings."""
 
     def __new__(
         cls,
@@ -835,6 +842,22 @@ def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str] | None
 
 def host_ports(spec: Mapping[str, Any]) -> list[tuple[str, str, int]]:
     """The host ports that a pod uses: (address, protocol, port). The address is "" for all addresses."""
+
+def selector_requirements(text: str) -> list[tuple[str, str, list[str]]]:
+    """Key, operator and values of each term of `a=b,c in (d,e)`, sorted by key. The operators are `=`, `!=`, `in`,
+    `notin`, `exists`, `!`, `gt` and `lt`. Raises ValueError."""
+
+def selector_matches(text: str, labels: Mapping[str, Any] | None) -> bool:
+    """Whether a selector in text form matches these labels. Raises ValueError."""
+
+def duration_seconds(text: str) -> float:
+    """A duration in Go's format, such as `1m30s`. Raises ValueError."""
+
+def format_errors(format: str, value: str) -> list[str]:
+    """What is wrong with a value. format: its name in declarations, such as `labelValue`. Raises KeyError."""
+
+def apply_patch(object: Any, patch: Any, how: str) -> Any:
+    """A patched copy. how: json, merge, or for a built-in kind strategic. Raises ValueError."""
 
 class CodecError(ValueError): ...
 class JsonError(CodecError): ...

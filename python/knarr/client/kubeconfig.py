@@ -236,7 +236,8 @@ def _files(user: Object) -> tuple[str, str] | None:
 def _plugin(user: Object, cluster: Object, server: str) -> Object:
     """An exec plugin, in the form that the core uses. Source: client-go `plugin/pkg/client/auth/exec`."""
     given = user["exec"]
-    spec: Object = {"interactive": False}
+    interactive = given.get("interactiveMode") != "Never" and os.isatty(0)
+    spec: Object = {"interactive": interactive}
     if given.get("provideClusterInfo"):
         ca = _pem(cluster, "certificate-authority")
         about = {
@@ -264,6 +265,7 @@ def _plugin(user: Object, cluster: Object, server: str) -> Object:
         "environment": [(each["name"], each["value"]) for each in given.get("env") or []],
         "info": json.dumps({"apiVersion": given["apiVersion"], "kind": "ExecCredential", "spec": spec}),
         "install_hint": given.get("installHint") or "",
+        "interactive": interactive,
     }
 
 

@@ -14,8 +14,8 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
-from knarr.kits.duration import seconds
 from knarr.kits.log_query import SEARCH_PATH, LogQuery, parse_time
+from knarr.values import duration_seconds
 
 Moment = str | float | timedelta | datetime
 """A time ago ("2h", seconds, a timedelta), or a point in time (RFC 3339, a datetime with a time zone)."""
@@ -116,7 +116,7 @@ def _nanoseconds(moment: Moment) -> int:
     if isinstance(moment, str):
         if ":" in moment:
             return parse_time(moment)
-        moment = seconds(moment)
+        moment = duration_seconds(moment)
     ago = moment.total_seconds() if isinstance(moment, timedelta) else moment
     if ago < 0:
         raise ValueError("negative")

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
-from knarr.kits.duration import seconds as seconds
 from knarr.kubectl.errors import UsageError
+from knarr.values import duration_seconds
 
 _TRUE: Final = ("1", "t", "T", "TRUE", "true", "True")
 _FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
@@ -52,7 +52,7 @@ class Flag:
                     raise ValueError(f'strconv.ParseInt: parsing "{text}": invalid syntax')
                 return int(text)
             case float():
-                return seconds(text)
+                return duration_seconds(text)
             case tuple():
                 return tuple(text.split(",")) if self.commas and text else (text,)
         return text

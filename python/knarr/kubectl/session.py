@@ -19,7 +19,8 @@ from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.wire import Blocking, Wire, each, finish
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Flag, Flags, seconds
+from knarr.kubectl.flags import Flag, Flags
+from knarr.values import duration_seconds
 
 T = TypeVar("T")
 Params = Mapping[str, str]
@@ -220,7 +221,7 @@ class Session:
     def _timeout(self) -> float:
         given: str = self.flags.request_timeout
         try:
-            return seconds(f"{given}s" if given.isdecimal() else given)
+            return duration_seconds(f"{given}s" if given.isdecimal() else given)
         except ValueError:
             allowed = "a single integer in seconds, or an integer followed by a corresponding time unit"
             raise CommandError(f"Invalid timeout value. Timeout must be {allowed} (e.g. 1s | 2m | 3h)") from None

@@ -22,8 +22,8 @@ import yaml
 from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
-from knarr.kits.duration import seconds
 from knarr.load.reading import Loader
+from knarr.values import duration_seconds
 
 if TYPE_CHECKING:
     from knarr.load.script import Load
@@ -302,7 +302,7 @@ def _number(name: str, text: str) -> str | float:
     """The number for a time such as `30s`, or a rate such as `1e3`. Any other text is returned unchanged."""
     with suppress(ValueError):
         if _FIELDS[name][0].startswith("a number of seconds"):
-            return seconds(text)
+            return duration_seconds(text)
         if name == "rate" and re.fullmatch(r"[\d.]+[eE][-+]?\d+", text):
             return float(text)
     return text

@@ -5,10 +5,15 @@ from __future__ import annotations
 import os
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
+from knarr._core import Decoder
 from knarr._core import Snapshot as Core
+from knarr.api._names import complete
+from knarr.api.core.v1 import node as node_kind
+from knarr.api.core.v1 import pod as pod_kind
 from knarr.client.documents import to_utf8
 from knarr.client.errors import Forbidden
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
@@ -43,7 +48,7 @@ class Snapshot:
     ) -> None:
         text = None if configuration is None else to_utf8(Path(configuration).read_bytes())
         try:
-            self._core = Core(seed, text)
+            self._core = Core(_decoder(), seed, text)
         except ValueError as error:
             raise InputError(f"{configuration}: {error}") from None
         self._callers = [Caller(plugin) for plugin in plugins]
@@ -207,6 +212,11 @@ class Snapshot:
         if self._callers:
             self._pods.update((_name_of(item), item) for item in found if item.get("kind") == "Pod")
             self._nodes.update((_name_of(item)[1], item) for item in found if item.get("kind") == "Node")
+
+
+@cache
+def _decoder() -> Decoder:
+    return Decoder([complete(kind).encode() for kind in (pod_kind.KIND, node_kind.KIND)])
 
 
 def _objects(given: Any, typed: bool = False) -> list[Any]:

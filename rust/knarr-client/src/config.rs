@@ -54,6 +54,8 @@ pub struct Exec {
     pub info: String,
     /// What the user can do if the command is missing.
     pub install_hint: String,
+    /// Whether it may read the user's standard input.
+    pub interactive: bool,
 }
 
 /// One server's address.

@@ -143,7 +143,7 @@ fn ask(exec: &Exec, shown: &Shown) -> Result<(Current, bool), Error> {
         .args(&exec.arguments)
         .envs(exec.environment.iter().cloned())
         .env("KUBERNETES_EXEC_INFO", &exec.info)
-        .stdin(Stdio::null())
+        .stdin(if exec.interactive { Stdio::inherit() } else { Stdio::null() })
         .stderr(Stdio::inherit())
         .output();
     let output = run.map_err(|error| fail(format!("could not be started: {error}")))?;

@@ -67,8 +67,10 @@ impl Proxy {
         if url.is_empty() {
             return Ok(None);
         }
-        let wrong =
-            || Error::Config(format!("proxy {url:?}: only http://HOST:PORT and socks5://HOST:PORT are supported"));
+        let wrong = || {
+            let shown = without_login(url);
+            Error::Config(format!("proxy {shown:?}: only http://HOST:PORT and socks5://HOST:PORT are supported"))
+        };
         let (scheme, rest) = url.split_once("://").ok_or_else(wrong)?;
         let socks = match scheme {
             "http" => false,
@@ -84,9 +86,30 @@ impl Proxy {
         if host.is_empty() || (socks && !user.is_empty()) {
             return Err(wrong());
         }
-        let authorization = if user.is_empty() { String::new() } else { format!("Basic {}", STANDARD.encode(user)) };
+        let authorization =
+            if user.is_empty() { String::new() } else { format!("Basic {}", STANDARD.encode(percent_decoded(user))) };
         Ok(Some(Self { socks, host: host.trim_matches(['[', ']']).to_owned(), port, authorization }))
     }
+}
+
+/// A URL for messages, with `***` instead of its user and password.
+fn without_login(url: &str) -> String {
+    let Some((before, address)) = url.rsplit_once('@') else { return url.to_owned() };
+    let scheme = before.find("://").map_or("", |at| &before[..at + 3]);
+    format!("{scheme}***@{address}")
+}
+
+/// `%40` becomes `@`. A `%` without two hexadecimal digits stays.
+fn percent_decoded(text: &str) -> Vec<u8> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+    for part in parts {
+        let digits = part.get(..2).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend_from_slice(&part.as_bytes()[if byte.is_some() { 2 } else { 0 }..]);
+    }
+    bytes
 }
 
 impl Dialer {
@@ -258,5 +281,13 @@ mod tests {
         for wrong in ["proxy:80", "https://proxy", "socks5://u:p@x", "http://"] {
             assert!(Proxy::parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_password_is_decoded_and_never_shown() {
+        let proxy = Proxy::parse("http://u:p%40ss%@proxy").expect("a proxy").expect("one");
+        assert_eq!(proxy.authorization, format!("Basic {}", STANDARD.encode("u:p@ss%")));
+        let error = Proxy::parse("ftp://u:secret@proxy").expect_err("an unknown scheme").to_string();
+        assert!(error.contains("ftp://***@proxy") && !error.contains("secret"), "{error}");
     }
 }

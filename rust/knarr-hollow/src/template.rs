@@ -6,7 +6,15 @@ pub struct Template(Box<[Box<str>]>);
 
 impl Template {
     pub fn new(text: &str) -> Self {
-        Self(text.split("$N").map(Into::into).collect())
+        let (mut parts, mut start) = (Vec::new(), 0);
+        for (at, mark) in text.match_indices("$N") {
+            if !continues_variable(&text[at + mark.len()..]) {
+                parts.push(text[start..at].into());
+                start = at + mark.len();
+            }
+        }
+        parts.push(text[start..].into());
+        Self(parts.into())
     }
 
     /// The same with a text in front of it.
@@ -21,6 +29,13 @@ impl Template {
     }
 }
 
+/// Whether the text after `$N` makes it a name in capitals, such as `$NODE_NAME`. `$NMi` and `$N_a` are numbers.
+fn continues_variable(rest: &str) -> bool {
+    let word = rest.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next().unwrap_or_default();
+    word.contains(|letter: char| letter.is_ascii_uppercase())
+        && !word.contains(|letter: char| letter.is_ascii_lowercase())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -30,5 +45,10 @@ mod tests {
         assert_eq!(Template::new("/pods/$N?a=$N").fill(7), "/pods/7?a=7");
         assert_eq!(Template::new("{}").fill(7), "{}");
         assert_eq!(Template::new("$N").behind("a").fill(7), "a7");
+    }
+
+    #[test]
+    fn names_of_variables_stay() {
+        assert_eq!(Template::new("$NODE_NAME $NS $N $NMi $N_a $N0").fill(7), "$NODE_NAME $NS 7 7Mi 7_a 70");
     }
 }

@@ -252,6 +252,7 @@ fn login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
         environment: list("environment")?.extract()?,
         info: text("info")?,
         install_hint: text("install_hint")?,
+        interactive: given.get_item("interactive")?.map_or(Ok(false), |value| value.extract())?,
     }))
 }
 

@@ -5,7 +5,7 @@ use pyo3::create_exception;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString, PyTuple, PyType};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 create_exception!(knarr._core, CodecError, PyValueError, "Bytes or a value that a codec cannot read or write.");
 create_exception!(knarr._core, JsonError, CodecError, "Not JSON; encoding/json's words.");
@@ -47,9 +47,9 @@ fn detached<T: Send>(py: Python<'_>, length: usize, work: impl Send + FnOnce() -
 }
 
 /// The committed table, loaded at the first use (some milliseconds).
-pub fn types() -> Result<&'static TypeTable, Error> {
-    static TYPES: OnceLock<Result<TypeTable, Error>> = OnceLock::new();
-    let load = || TypeTable::load(include_bytes!("../../../python/knarr/api/_tables/types.json.zz"));
+pub fn types() -> Result<&'static Arc<TypeTable>, Error> {
+    static TYPES: OnceLock<Result<Arc<TypeTable>, Error>> = OnceLock::new();
+    let load = || TypeTable::load(include_bytes!("../../../python/knarr/api/_tables/types.json.zz")).map(Arc::new);
     TYPES.get_or_init(load).as_ref().map_err(Clone::clone)
 }
 
@@ -207,7 +207,8 @@ fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(yaml::to_string(&from_python(value)?))
 }
 
-fn kind_of(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
+/// The type of a built-in kind.
+pub fn kind_of(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let found = types().map_err(raise)?.kind(group, version, kind);
     found.ok_or_else(|| ProtobufError::new_err(format!("no kind {kind:?} is known in version {api_version:?}")))

@@ -29,6 +29,7 @@ mod scheduler;
 mod snapshot;
 mod spdy;
 mod store;
+mod values;
 mod view;
 
 #[global_allocator]
@@ -61,5 +62,6 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     snapshot::register(m)?;
     spdy::register(m)?;
     store::register(m)?;
+    values::register(m)?;
     view::register(m)
 }

@@ -15,19 +15,31 @@ fn workers() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }
 
-/// The runtime, created at the first use. Raises OSError if its threads cannot be started.
+/// The runtime of one process. A forked child inherits it without its threads, so it appends its own to the chain. The
+/// inherited one is never dropped, because it shares its descriptors with the parent.
+struct Generation {
+    process: u32,
+    runtime: Runtime,
+    child: OnceLock<Box<Generation>>,
+}
+
+/// The runtime, created at the first use in each process. Raises OSError if its threads cannot be started.
 pub(crate) fn runtime() -> PyResult<&'static Runtime> {
-    static RUNTIME: OnceLock<Runtime> = OnceLock::new();
-    if let Some(there) = RUNTIME.get() {
-        return Ok(there);
+    static FIRST: OnceLock<Box<Generation>> = OnceLock::new();
+    let (process, mut slot) = (std::process::id(), &FIRST);
+    while let Some(generation) = slot.get() {
+        if generation.process == process && generation.child.get().is_none() {
+            return Ok(&generation.runtime);
+        }
+        slot = &generation.child;
     }
-    let made = Builder::new_multi_thread()
+    let runtime = Builder::new_multi_thread()
         .worker_threads(workers())
         .thread_name("knarr-io")
         .enable_all()
         .build()
         .map_err(|cause| PyOSError::new_err(format!("cannot start the I/O threads: {cause}")))?;
-    Ok(RUNTIME.get_or_init(|| made))
+    Ok(&slot.get_or_init(|| Box::new(Generation { process, runtime, child: OnceLock::new() })).runtime)
 }
 
 /// The pause of a thread after a panic, so that repeated panics do not fill the log.

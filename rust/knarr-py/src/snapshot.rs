@@ -6,20 +6,36 @@ use std::sync::Arc;
 use knarr_scheduler::changes::{SUBJECTS, localize};
 use knarr_scheduler::pod::Pod;
 use knarr_scheduler::{Decisions, Opinion, Options, Problem, configuration, problem};
+use knarr_schema::CompiledKind;
 use knarr_value::{Str, Value};
 use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 
-use crate::codec::from_python;
+use crate::codec::{from_python, types};
 
 /// Objects that are converted before the GIL is released to read them.
 const CHUNK: usize = 1024;
 
 /// See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
-struct Snapshot(Mutex<knarr_scheduler::Snapshot>);
+struct Snapshot(Mutex<knarr_scheduler::Snapshot>, Arc<[CompiledKind]>);
+
+/// See `_core.pyi`.
+#[pyclass(frozen, module = "knarr._core")]
+struct Decoder(Arc<[CompiledKind]>);
+
+#[pymethods]
+impl Decoder {
+    #[new]
+    fn new(kinds: Vec<Vec<u8>>) -> PyResult<Self> {
+        let types = types().map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let library = knarr_kinds::library();
+        let compiled: Result<_, _> = kinds.iter().map(|kind| CompiledKind::compile(kind, types, &library)).collect();
+        compiled.map(Self).map_err(|error| PyValueError::new_err(error.to_string()))
+    }
+}
 
 /// A plugin's results: its name, what it says about the nodes that it refuses, the weight of its scores, the numbers of
 /// the pods, and two tables with a byte for each pod and node: 0 if it is refused (empty: all fit), and its score (empty:
@@ -35,10 +51,11 @@ type Seen = (String, Vec<String>, BTreeMap<String, i64>);
 #[pymethods]
 impl Snapshot {
     #[new]
-    #[pyo3(signature = (seed=0, configuration=None))]
-    fn new(seed: u64, configuration: Option<&[u8]>) -> PyResult<Self> {
+    #[pyo3(signature = (decoder, seed=0, configuration=None))]
+    fn new(decoder: &Decoder, seed: u64, configuration: Option<&[u8]>) -> PyResult<Self> {
         let options = configuration.map_or_else(|| Ok(Options::default()), configuration::parse);
-        Ok(Self(Mutex::new(knarr_scheduler::Snapshot::new(options.map_err(|problems| wrong(&problems))?, seed))))
+        let snapshot = knarr_scheduler::Snapshot::new(options.map_err(|problems| wrong(&problems))?, seed);
+        Ok(Self(Mutex::new(snapshot), Arc::clone(&decoder.0)))
     }
 
     #[staticmethod]
@@ -49,11 +66,11 @@ impl Snapshot {
     }
 
     fn fork(&self, py: Python<'_>) -> Self {
-        Self(Mutex::new(py.detach(|| self.0.lock().fork())))
+        Self(Mutex::new(py.detach(|| self.0.lock().fork())), Arc::clone(&self.1))
     }
 
     fn put(&self, py: Python<'_>, objects: &Bound<'_, PyList>) -> PyResult<()> {
-        in_chunks(py, objects, |values| {
+        in_chunks(py, &self.1, objects, |values| {
             let mut snapshot = self.0.lock();
             values.iter().for_each(|object| snapshot.put(object));
         })
@@ -75,7 +92,7 @@ impl Snapshot {
 
     fn decide<'py>(&self, py: Python<'py>, pods: &Bound<'_, PyList>, opinions: Vec<Given>) -> PyResult<Made<'py>> {
         let mut read = Vec::with_capacity(pods.len());
-        in_chunks(py, pods, |values| read.extend(values.iter().map(Pod::of)))?;
+        in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::of)))?;
         self.finish(py, read, opinions)
     }
 
@@ -92,8 +109,7 @@ impl Snapshot {
         cpu: &[u8],
         memory: &[u8],
     ) -> PyResult<Made<'py>> {
-        let template = localize(from_python(template)?);
-        check(std::slice::from_ref(&template)).map_err(PyValueError::new_err)?;
+        let template = decode(&self.1, from_python(template)?).map_err(PyValueError::new_err)?;
         let template = Pod::of(&template);
         let (cpu, memory) = (numbers(cpu), numbers(memory));
         if cpu.len() != memory.len() {
@@ -140,30 +156,54 @@ impl Snapshot {
 }
 
 /// Converts the objects, and reads them without the GIL. Errors: a pod that an API server would refuse.
-fn in_chunks(py: Python<'_>, objects: &Bound<'_, PyList>, mut read: impl FnMut(&[Value]) + Send) -> PyResult<()> {
-    let mut take = |values: &[Value]| {
-        let taken = py.detach(|| check(values).map(|()| read(values)));
+fn in_chunks(
+    py: Python<'_>,
+    kinds: &[CompiledKind],
+    objects: &Bound<'_, PyList>,
+    mut read: impl FnMut(&[Value]) + Send,
+) -> PyResult<()> {
+    let mut take = |values: Vec<Value>| {
+        let taken = py.detach(|| {
+            let decoded: Result<Vec<_>, _> = values.into_iter().map(|value| decode(kinds, value)).collect();
+            decoded.map(|values| read(&values))
+        });
         taken.map_err(PyValueError::new_err)
     };
     let mut values = Vec::with_capacity(CHUNK.min(objects.len()));
     for object in objects {
-        values.push(localize(from_python(&object)?));
+        values.push(from_python(&object)?);
         if values.len() == CHUNK {
-            take(&values)?;
-            values.clear();
+            take(std::mem::take(&mut values))?;
         }
     }
-    take(&values)
+    take(values)
 }
 
-/// Objects without a kind are pods.
-fn check(objects: &[Value]) -> Result<(), String> {
-    let pods = objects.iter().filter(|object| matches!(object.str_at(&["kind"]), "" | "Pod"));
-    let mut wrong = pods.filter_map(|pod| Some((pod, problem::of_pod(pod)?)));
-    wrong.next().map_or(Ok(()), |(pod, problem)| {
-        let name = |field| pod.str_at(&["metadata", field]);
-        Err(format!("pod {}/{}: {problem}", name("namespace"), name("name")))
-    })
+/// The object as an API server would store it, if it is of one of these kinds. Objects without a kind are pods.
+fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
+    let object = localize(object);
+    let name = Some(object.str_at(&["kind"])).filter(|name| !name.is_empty()).unwrap_or("Pod");
+    let is_core = matches!(object.str_at(&["apiVersion"]), "" | "v1");
+    let Some(kind) = kinds.iter().find(|kind| is_core && kind.kind.as_str() == name) else { return Ok(object) };
+    let field = |name| object.str_at(&["metadata", name]);
+    let subject = if kind.namespaced {
+        format!("{} {}/{}", kind.singular, field("namespace"), field("name"))
+    } else {
+        format!("{} {}", kind.singular, field("name"))
+    };
+    let check = |value: &Value| match (kind.kind.as_str() == "Pod").then(|| problem::of_pod(value)).flatten() {
+        Some(problem) => Err(format!("{subject}: {problem}")),
+        None => Ok(()),
+    };
+    check(&object)?; // its messages name the field, unlike the decoder's
+    let names_scheduler = !object.str_at(&["spec", "schedulerName"]).is_empty();
+    let mut decoded = kind.decode(object).map_err(|error| format!("{subject}: {error}"))?.value;
+    kind.default(&mut decoded);
+    if kind.kind.as_str() == "Pod" && !names_scheduler {
+        decoded.set_path(&["spec", "schedulerName"], ""); // the first profile, whatever its name
+    }
+    check(&decoded)?;
+    Ok(decoded)
 }
 
 /// Adds the plugins' results to the pods.
@@ -206,5 +246,6 @@ pub fn wrong(problems: &[Problem]) -> PyErr {
 }
 
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Decoder>()?;
     module.add_class::<Snapshot>()
 }

@@ -3,6 +3,10 @@ Method: small files. tests/clients/transcripts/commands/files.txt compares manif
 
 from __future__ import annotations
 
+import json
+import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -81,3 +85,17 @@ def test_a_static_token_wins_over_an_exec_plugin(tmp_path: Path) -> None:
     (tmp_path / "config").write_text(KUBECONFIG + "    exec: {apiVersion: v1, command: missing}\n")
     connection = load_kubeconfig(tmp_path / "config")
     assert (connection.token, connection.exec) == ("secret", None)
+
+
+@pytest.mark.parametrize(("mode", "token"), [("IfAvailable", "typed"), ("Never", "none")])
+def test_an_exec_plugin_may_read_the_terminal(tmp_path: Path, mode: str, token: str) -> None:
+    script = f'read -r line; echo "${{line:-none}}" > {tmp_path}/token; exit 1'
+    plugin = {"apiVersion": "v1", "command": "sh", "args": ["-c", script], "interactiveMode": mode}
+    text = KUBECONFIG.replace("token: secret", f"exec: {json.dumps(plugin)}").replace("example.com", "127.0.0.1:1")
+    (tmp_path / "config").write_text(text)
+    keyboard, terminal = os.openpty()
+    with open(keyboard, "wb", 0) as keys, open(terminal, "rb") as stdin:
+        keys.write(b"typed\n")
+        command = [sys.executable, "-m", "knarr", "get", "--raw", "/", "--kubeconfig", tmp_path / "config"]
+        subprocess.run(command, stdin=stdin, capture_output=True, check=False)
+    assert (tmp_path / "token").read_text() == f"{token}\n"

@@ -10,10 +10,10 @@ from knarr.kubectl.commands.autoscale import target
 from knarr.kubectl.commands.create.deployment import container_name
 from knarr.kubectl.commands.create.ingress import certificates, rules
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.formats import config_key, label_value, port_name, qualified_name, subdomain, variable
 from knarr.kubectl.generators import sources
 from knarr.kubectl.generators.objects import amounts, metadata, number_or_name, pairs
-from knarr.kubectl.selectors import label_selector
+from knarr.kubectl.generators.selectors import label_selector
+from knarr.values import config_key, label_value, port_name, qualified_name, subdomain, variable
 
 
 @pytest.mark.parametrize(
@@ -55,6 +55,8 @@ def test_label_selector(text: str, selector: dict[str, Any]) -> None:
 def test_a_selector_that_makes_no_sense() -> None:
     with pytest.raises(CommandError, match="couldn't parse the selector"):
         label_selector("a=b=c")
+    with pytest.raises(CommandError, match='"gt" isn\'t supported'):
+        label_selector("a>1")
 
 
 def test_pairs_and_amounts() -> None:

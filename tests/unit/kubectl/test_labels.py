@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.labels import matches
+from knarr.kubectl.resource.builder import matches
 
 
 def check(selector: str, labels: dict[str, str], *, expected: bool) -> None:
@@ -23,6 +23,6 @@ def test_each_requirement() -> None:
 
 
 def test_mistakes() -> None:
-    for selector in ("a=b=c", "a in b", "!a=b", "a b", ""):
+    for selector in ("a=b=c", "a in b", "!a=b", "a b", "a>b"):
         with pytest.raises(CommandError):
             matches(selector, {})

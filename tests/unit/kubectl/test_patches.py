@@ -17,12 +17,12 @@ from knarr.api._names import complete
 from knarr.api.apps.v1.deployment import KIND
 from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
-from knarr.kubectl import merging
 from knarr.kubectl.apply import create_patch as patches
 from knarr.kubectl.apply.patch_schema import Schema, schema
 from knarr.kubectl.apply.patcher import change, difference
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Place
+from knarr.values import apply_patch
 
 Object = dict[str, Any]
 
@@ -148,8 +148,8 @@ def test_nothing_to_do_is_an_empty_patch(item: Object) -> None:
 
 @given(DEPLOYMENT, DEPLOYMENT)
 def test_merge_patches(old: Object, new: Object) -> None:
-    assert merging.merged(old, patches.merge(old, new)) == new
-    assert merging.merged(old, patches.merge_apply(old, new, old)) == new
+    assert apply_patch(old, patches.merge(old, new), "merge") == new
+    assert apply_patch(old, patches.merge_apply(old, new, old), "merge") == new
     assert patches.merge_apply(new, new, new) == {}
 
 
@@ -157,7 +157,8 @@ def test_merge_patches(old: Object, new: Object) -> None:
 @given(DEPLOYMENT, DEPLOYMENT, DEPLOYMENT)
 def test_patches_without_a_server(machinery: _core.Machinery, old: Object, new: Object, live: Object) -> None:
     patch = patches.strategic_apply(DEPLOYMENTS, old, new, live)
-    assert without_nulls(merging.strategically(DEPLOYMENTS, live, patch)) == patched(machinery, live, patch)
+    kind = {"apiVersion": "apps/v1", "kind": "Deployment"}
+    assert without_nulls(apply_patch(kind | live, patch, "strategic")) == kind | patched(machinery, live, patch)
 
 
 # ---- examples ----

@@ -57,6 +57,17 @@ def test_a_pod_that_an_api_server_would_refuse_is_refused() -> None:
         Snapshot([pod("p", topologySpreadConstraints=[skew])])
 
 
+@pytest.mark.parametrize(
+    ("resources", "fitting"),
+    [({"requests": {"cpu": 0.5}}, 4), ({"limits": {"cpu": "1"}}, 2), ({"limits": {"example.com/gpu": 1}}, 0)],
+)
+def test_objects_are_decoded_and_defaulted_as_by_the_server(resources: dict[str, Any], fitting: int) -> None:
+    only_capacity = node("a") | {"status": {"capacity": {"cpu": 2.0, "memory": "1Gi", "pods": 110}}}
+    spec = {"containers": [{"name": "c", "image": "i", "resources": resources}]}
+    plan = Snapshot([only_capacity]).decide([pod(f"p{number}") | {"spec": spec} for number in range(10)])
+    assert list(plan).count("a") == fitting
+
+
 def workload(kind: str, **spec: Any) -> dict[str, Any]:
     labels = {"app": "web"}
     template = {"metadata": {"labels": labels}, "spec": pod("")["spec"]}

@@ -19,8 +19,8 @@ from typing import Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
 from knarr.controllers.runtime.objects import condition, parse_time
-from knarr.kits.duration import seconds
 from knarr.pods import pod_total
+from knarr.values import duration_seconds
 
 _STARTING: Final = timedelta(minutes=5)  # during this time after its start, a pod's CPU counts only while it is ready
 _FIRST_READY: Final = timedelta(seconds=30)  # a pod that has not been ready since then counts as never ready
@@ -83,7 +83,7 @@ def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str
 def _duration(text: str) -> timedelta:
     """Go's format: `1m0s`, `500ms`. 0 for anything else."""
     try:
-        return timedelta(seconds=seconds(text))
+        return timedelta(seconds=duration_seconds(text))
     except (ValueError, OverflowError):
         return timedelta()
 

@@ -10,15 +10,15 @@ from knarr.kubectl.errors import CommandError, Several
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, dry_run
 from knarr.kubectl.resource.builder import SELECTOR, pages
-from knarr.kubectl.selectors import label_selector
 from knarr.kubectl.session import Object, Place, Session
+from knarr.values import selector_requirements
 
 
 def _drain(session: Session, line: Line) -> None:
     flags = line.flags
     try:
-        label_selector(flags.pod_selector)
-    except CommandError:
+        selector_requirements(flags.pod_selector)
+    except ValueError:
         raise CommandError("--pod-selector=<pod_selector> must be a valid label selector") from None
     found = nodes(session, line)
     mark(session, found, unschedulable=True)

@@ -8,15 +8,14 @@ from knarr.client.documents import documents as documents_in
 from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError
 from knarr.client.http import PATCH_TYPES
-from knarr.codec import YamlError, json_loads
-from knarr.kubectl import merging
+from knarr.codec import JsonError, YamlError, json_loads
 from knarr.kubectl.apply.create_patch import same
-from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
+from knarr.kubectl.resource.local_patch import patched
 from knarr.kubectl.resource.mutation import SUBRESOURCE, field_manager, query
 from knarr.kubectl.session import Object, Session
 
@@ -98,16 +97,10 @@ def _body(session: Session, flags: Flags) -> Any:
 
 
 def _locally(item: Object, how: str, body: Any) -> Object:
-    patch = json_loads(body) if isinstance(body, bytes) else body
-    if how in ("json", "merge"):
-        result: Object = merging.edited(item, patch) if how == "json" else merging.merged(item, patch)
-        return result
-    known = schema(item["apiVersion"], item["kind"])
-    if known is None:
-        group, _, version = item["apiVersion"].rpartition("/")
-        kind = f"{group}/{version}, Kind={item['kind']}"
-        raise CommandError(f"strategic merge patch is not supported for {kind} locally, try --type merge")
-    return merging.strategically(known, item, patch)
+    try:
+        return patched(item, json_loads(body) if isinstance(body, bytes) else body, how)
+    except JsonError as error:
+        raise CommandError(str(error)) from None
 
 
 COMMAND = Command(

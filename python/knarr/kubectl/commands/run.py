@@ -9,13 +9,13 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.formats import variable
 from knarr.kubectl.generators.objects import OVERRIDES, SERVICES, draft, made_printer, metadata, overridden, pairs, send
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout
+from knarr.values import variable
 
 _PODS: Final = Resource("", "v1", "pods", "Pod")
 

@@ -9,13 +9,13 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.formats import label_value, qualified_name
 from knarr.kubectl.generators.objects import made_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
 from knarr.kubectl.resource.mutation import VALIDATE, field_manager, query
 from knarr.kubectl.resource.update import difference
 from knarr.kubectl.session import Object, Session
+from knarr.values import label_value, qualified_name
 
 _EFFECTS: Final = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 

@@ -13,11 +13,10 @@ from typing import Any, Final
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
 from knarr.codec import JsonError, Quantity, QuantityError, json_dumps, json_loads
-from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.merging import edited, merged, strategically
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, formatted, printer
+from knarr.kubectl.resource.local_patch import patched
 from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query
 from knarr.kubectl.session import Object, Session
 
@@ -156,16 +155,6 @@ def overridden(item: Object, flags: Flags) -> Object:
         patch = json_loads(flags.overrides)
     except JsonError as error:
         raise CommandError(str(error)) from None
-    made: Object
-    match flags.override_type:
-        case "merge":
-            made = merged(item, patch)
-        case "json":
-            made = edited(item, patch)
-        case "strategic":
-            known = schema(item["apiVersion"], item["kind"])
-            assert known is not None
-            made = strategically(known, item, patch)
-        case other:
-            raise CommandError(f"invalid override type: {other}")
-    return made
+    if flags.override_type not in ("json", "merge", "strategic"):
+        raise CommandError(f"invalid override type: {flags.override_type}")
+    return patched(item, patch, flags.override_type)

@@ -11,8 +11,8 @@ from typing import Final
 from knarr.codec import json_dumps
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
-from knarr.kubectl.formats import variable
 from knarr.kubectl.session import Object
+from knarr.values import variable
 
 Entry = tuple[str, bytes]
 

@@ -96,8 +96,9 @@ def _ask(plugin: dict[str, Any]) -> _Login:
     """Run a credential plugin. Source: client-go `plugin/pkg/client/auth/exec`."""
     command = [plugin["command"], *plugin["arguments"]]
     environment = os.environ | dict(plugin["environment"]) | {"KUBERNETES_EXEC_INFO": plugin["info"]}
+    stdin = None if plugin.get("interactive") else subprocess.DEVNULL
     try:
-        answer = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=True)
+        answer = subprocess.run(command, env=environment, stdin=stdin, stdout=subprocess.PIPE, check=True)
         status = json.loads(answer.stdout)["status"]
     except (OSError, subprocess.CalledProcessError, ValueError, KeyError) as error:
         hint = f"\n{plugin['install_hint'].strip()}" if plugin["install_hint"] else ""

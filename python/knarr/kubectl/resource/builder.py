@@ -18,9 +18,9 @@ from knarr.client.protocol import Resource
 from knarr.codec import YamlError
 from knarr.kubectl.errors import CommandError, Several, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.labels import matches
 from knarr.kubectl.resource.mutation import record_cause
 from knarr.kubectl.session import JSON, Object, Params, Place, Session
+from knarr.values import selector_matches
 
 FILENAME: Final = Flag(
     "filename", "Files, directories or URLs with the objects; - is standard input.", (), "f", commas=True
@@ -171,6 +171,14 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
             _note(CommandError(f"error parsing {source}: {_in_kubectls_words(error)}"), errors)
         except CommandError as error:
             _note(error, errors)
+
+
+def matches(selector: str, item: Object) -> bool:
+    """Whether an object has the labels. Raises CommandError."""
+    try:
+        return selector_matches(selector, (item.get("metadata") or {}).get("labels"))
+    except ValueError as error:
+        raise CommandError(f'the provided selector "{selector}" is not valid: {error}') from None
 
 
 def _in_kubectls_words(error: YamlError) -> str:

@@ -9,10 +9,10 @@ from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
-from knarr.kubectl.formats import config_key
 from knarr.kubectl.generators import sources
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
+from knarr.values import config_key
 
 _CONFIG_MAPS: Final = Resource("", "v1", "configmaps", "ConfigMap")
 

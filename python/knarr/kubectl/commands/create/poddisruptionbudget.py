@@ -10,7 +10,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
-from knarr.kubectl.selectors import label_selector
+from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.session import Session
 
 _BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget")

@@ -10,9 +10,9 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.formats import variable
 from knarr.kubectl.resource.update import CONTAINERS, SET, chosen, gather, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
+from knarr.values import variable
 
 #: Kinds whose keys can become variables, with the field that refers to them.
 _SOURCES: Final = {"Secret": "secretKeyRef", "ConfigMap": "configMapKeyRef"}

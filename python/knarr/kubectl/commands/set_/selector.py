@@ -5,8 +5,8 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
+from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.resource.update import SET, set_fields
-from knarr.kubectl.selectors import label_selector
 from knarr.kubectl.session import Object, Session
 
 

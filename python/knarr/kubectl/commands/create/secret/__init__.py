@@ -9,10 +9,10 @@ from typing import Final
 from knarr.client.protocol import Resource
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.formats import config_key
 from knarr.kubectl.generators.objects import create, draft, metadata
 from knarr.kubectl.generators.sources import Entry, with_hash
 from knarr.kubectl.session import Session
+from knarr.values import config_key
 
 _SECRETS: Final = Resource("", "v1", "secrets", "Secret")
 

@@ -8,9 +8,9 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.formats import port_name
 from knarr.kubectl.generators.objects import SERVICES, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
+from knarr.values import port_name
 
 TCP: Final = Flag("tcp", "A port, and the port of the pods: 80:8080.", (), commas=True)
 

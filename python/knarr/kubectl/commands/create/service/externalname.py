@@ -6,9 +6,9 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.commands.create.service import TCP, create_service
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.formats import subdomain
 from knarr.kubectl.generators.objects import CREATE
 from knarr.kubectl.session import Session
+from knarr.values import subdomain
 
 
 def _external_name(session: Session, line: Line) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.kubectl import merging
 from knarr.kubectl.errors import CommandError
+from knarr.kubectl.resource.local_patch import patched
 
 
 def check(item: Any, operation: dict[str, Any], expected: Any) -> None:
-    assert merging.edited(item, [operation]) == expected
+    assert patched(item, [operation], "json") == expected
 
 
 def test_each_operation() -> None:
@@ -18,6 +18,7 @@ def test_each_operation() -> None:
     check({"a": [1]}, {"op": "add", "path": "/a/-", "value": 2}, {"a": [1, 2]})
     check({"a": 1}, {"op": "add", "path": "/b~1c", "value": 2}, {"a": 1, "b/c": 2})
     check({"a": 1}, {"op": "replace", "path": "/a", "value": 2}, {"a": 2})
+    check({"a": 1}, {"op": "replace", "path": "/b", "value": 2}, {"a": 1, "b": 2})  # unlike the RFC, as in kubectl
     check({"a": 1, "b": 2}, {"op": "remove", "path": "/a"}, {"b": 2})
     check({"a": {"b": 1}}, {"op": "move", "from": "/a/b", "path": "/c"}, {"a": {}, "c": 1})
     check({"a": 1}, {"op": "copy", "from": "/a", "path": "/b"}, {"a": 1, "b": 1})
@@ -26,17 +27,18 @@ def test_each_operation() -> None:
 
 def test_mistakes() -> None:
     for operation in (
-        {"op": "replace", "path": "/b", "value": 1},
+        {"op": "replace", "path": "/b/c", "value": 1},
         {"op": "remove", "path": "/b"},
         {"op": "test", "path": "/a", "value": True},
         {"op": "add", "path": "/b/c", "value": 1},
+        {"op": "add", "path": "/list/9", "value": 1},
         {"op": "invent", "path": "/a"},
     ):
         with pytest.raises(CommandError):
-            merging.edited({"a": 1}, [operation])
+            patched({"a": 1, "list": [1]}, [operation], "json")
 
 
 def test_the_original_stays_as_it_is() -> None:
     item = {"a": [1]}
-    merging.edited(item, [{"op": "add", "path": "/a/-", "value": 2}])
+    patched(item, [{"op": "add", "path": "/a/-", "value": 2}], "json")
     assert item == {"a": [1]}

@@ -1,0 +1,31 @@
+"""Label selectors as text (`app=web,tier in (a, b),!old`), turned into the form that objects have them in.
+
+Source: apimachinery `pkg/labels/selector.go`, and ParseToLabelSelector in `pkg/apis/meta/v1/helpers.go`.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from knarr.kubectl.errors import CommandError
+from knarr.values import selector_requirements
+
+_OPERATORS: Final = {"in": "In", "notin": "NotIn", "!=": "NotIn", "exists": "Exists", "!": "DoesNotExist"}
+
+
+def label_selector(text: str) -> dict[str, Any]:
+    """A LabelSelector. Raises CommandError."""
+    try:
+        requirements = selector_requirements(text)
+    except ValueError as error:
+        raise CommandError(f'couldn\'t parse the selector string "{text}": {error}') from None
+    selector: dict[str, Any] = {"matchLabels": {}, "matchExpressions": []}
+    for key, operator, values in requirements:
+        if operator == "=":
+            selector["matchLabels"][key] = values[0]
+        elif operator in _OPERATORS:
+            expression = {"key": key, "operator": _OPERATORS[operator]}
+            selector["matchExpressions"].append({**expression, "values": values} if values else expression)
+        else:
+            raise CommandError(f'"{operator}" isn\'t supported in label selectors')
+    return {name: terms for name, terms in selector.items() if terms}

@@ -1,0 +1,72 @@
+//! Label selectors, durations, name formats and patches for Python, so that clients agree with the server.
+
+use knarr_schema::patch;
+use knarr_value::selector::Operator;
+use knarr_value::{LabelSelector, duration, formats};
+use pyo3::exceptions::{PyKeyError, PyValueError};
+use pyo3::prelude::*;
+
+use crate::codec::{from_python, kind_of, to_python, types};
+
+fn invalid(error: impl std::fmt::Display) -> PyErr {
+    PyValueError::new_err(error.to_string())
+}
+
+#[pyfunction]
+fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<String>)>> {
+    let selector = LabelSelector::parse(text).map_err(invalid)?;
+    let requirements = selector.requirements().iter().map(|requirement| {
+        let operator = match requirement.operator {
+            Operator::In => "in",
+            Operator::NotIn => "notin",
+            Operator::Equals | Operator::DoubleEquals => "=",
+            Operator::NotEquals => "!=",
+            Operator::Exists => "exists",
+            Operator::DoesNotExist => "!",
+            Operator::GreaterThan => "gt",
+            Operator::LessThan => "lt",
+        };
+        (requirement.key.to_string(), operator, requirement.values.iter().map(ToString::to_string).collect())
+    });
+    Ok(requirements.collect())
+}
+
+#[pyfunction]
+fn selector_matches(text: &str, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
+    let labels = from_python(labels)?;
+    Ok(LabelSelector::parse(text).map_err(invalid)?.matches(&labels))
+}
+
+#[pyfunction]
+fn duration_seconds(text: &str) -> PyResult<f64> {
+    Ok(duration::parse(text).map_err(invalid)? as f64 / 1e9)
+}
+
+#[pyfunction]
+fn format_errors(format: &str, value: &str) -> PyResult<Vec<String>> {
+    let check = formats::by_name(format).ok_or_else(|| PyKeyError::new_err(format.to_owned()))?;
+    Ok(check(value))
+}
+
+#[pyfunction]
+fn apply_patch<'py>(object: &Bound<'py, PyAny>, patch: &Bound<'py, PyAny>, how: &str) -> PyResult<Bound<'py, PyAny>> {
+    let (document, changes) = (from_python(object)?, from_python(patch)?);
+    let patched = match how {
+        "json" => patch::json_patch(document, &changes),
+        "merge" => patch::merge_patch_checked(document, changes),
+        "strategic" => {
+            let id = kind_of(document.str_at(&["apiVersion"]), document.str_at(&["kind"]))?;
+            patch::strategic(types().map_err(invalid)?, id, document, changes)
+        }
+        _ => return Err(invalid(format!("{how:?} is not json, merge or strategic"))),
+    };
+    to_python(object.py(), &patched.map_err(invalid)?)
+}
+
+pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_function(wrap_pyfunction!(selector_requirements, module)?)?;
+    module.add_function(wrap_pyfunction!(selector_matches, module)?)?;
+    module.add_function(wrap_pyfunction!(duration_seconds, module)?)?;
+    module.add_function(wrap_pyfunction!(format_errors, module)?)?;
+    module.add_function(wrap_pyfunction!(apply_patch, module)?)
+}
