@@ -263,6 +263,6 @@ async def test_a_loop_watches_pages_and_keeps_informed(kubeconfig: Path, client:
 
 def test_both_clients_have_the_same_names() -> None:
     def names(cls: type) -> set[str]:
-        return {name for name in vars(cls) if not name.startswith("_")} - {"sync", "http"}
+        return {name for name in dir(cls) if not name.startswith("_")} - {"sync", "http"}
 
     assert names(Client) == names(SyncClient)
