@@ -12,8 +12,6 @@ from collections.abc import Generator, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from knarr.codec import JsonError, YamlError, json_loads, yaml_load_all
-
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 _SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
 _DIRECTIVES: Final = re.compile(rb"(?:\s|[%#].*\n)*")
@@ -45,6 +43,8 @@ def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterato
 
 def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
     """Yields the JSON values at the beginning, and returns the rest: YAML may begin with a brace, too."""
+    from knarr.codec import JsonError, json_loads  # not at the top, so that knarr.types does not load the core
+
     try:
         yield json_loads(data)
         return b""
@@ -62,6 +62,8 @@ def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
 
 
 def _yaml(part: bytes, lines_before: int) -> list[Any]:
+    from knarr.codec import YamlError, yaml_load_all
+
     try:
         return yaml_load_all(part)
     except YamlError as error:

@@ -58,6 +58,7 @@ _LEAVES: Final = (
     Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
     Leaf("admin", "kubernetes-admin", "system:masters"),
 )
+_started_in: set[int] = set()  # the process in which a Cluster has started
 
 
 class Cluster:
@@ -87,7 +88,10 @@ class Cluster:
         self.stop()
 
     def start(self) -> Cluster:
-        """Returns when a Pod can be created. Raises OpenError, OSError."""
+        """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
+        if _started_in - {os.getpid()}:  # the core's locks still list the parent's threads as waiting
+            raise RuntimeError("a Cluster cannot start in a fork of a process that has had one: use `spawn` instead")
+        _started_in.add(os.getpid())
         with contextlib.ExitStack() as endings:
             folder = self._folder or endings.enter_context(in_memory())
             config = self._prepare(folder)

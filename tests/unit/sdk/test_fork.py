@@ -1,33 +1,57 @@
-"""Goal: clients and clusters work in a forked child, and the parent's keep working. Method: a new interpreter that
-forks while it has both, because this one has the threads of other tests."""
+"""Goal: clients work in a forked child, and the parent's keep working. Method: a new interpreter, because this one has
+the threads of other tests."""
 
 from __future__ import annotations
 
 import subprocess
 import sys
 
+from knarr import Cluster
 from polling import DEADLINE_SECONDS
 
-PROGRAM = """
-import multiprocessing
-from knarr import Client, Cluster
+CLIENTS = """
+import multiprocessing, sys
+from knarr import Client
 
-def default_namespace(client):
+def name(client):
     return client.get("namespace/default").metadata.name
 
 def in_child():
-    with Client.sync(cluster.kubeconfig) as new, Cluster(controllers=()) as own:
-        return [default_namespace(client) for client in (cluster.client, new, own.client)]
+    return name(inherited), name(Client.sync(sys.argv[1]))
 
-with Cluster(controllers=()) as cluster:
-    default_namespace(cluster.client)
-    pool = multiprocessing.get_context("fork").Pool(1)
-    print(*pool.apply(in_child), default_namespace(cluster.client))
-print("stopped while the child lives")
-pool.terminate()
+inherited = Client.sync(sys.argv[1])
+name(inherited)
+with multiprocessing.get_context("fork").Pool(1) as pool:
+    print(*pool.apply(in_child), name(inherited))
+"""
+CLUSTERS = """
+import os
+from knarr import Cluster
+
+reader, writer = os.pipe()
+with Cluster(controllers=()):
+    if os.fork() == 0:
+        os.close(writer)
+        os.read(reader, 1)
+        try:
+            Cluster().start()
+        except RuntimeError as error:
+            os.write(1, str(error).encode())
+        os._exit(0)
+print("stopped while the child lives", flush=True)
+os.close(writer)
+os.wait()
 """
 
 
-def test_clients_and_clusters_work_after_fork() -> None:
-    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=DEADLINE_SECONDS)
-    assert done.stdout == "default default default default\nstopped while the child lives\n", done.stderr
+def output(program: str, *arguments: object) -> str:
+    command = [sys.executable, "-c", program, *map(str, arguments)]
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=DEADLINE_SECONDS, check=True).stdout
+
+
+def test_clients_work_after_fork(knarr_cluster: Cluster) -> None:
+    assert output(CLIENTS, knarr_cluster.kubeconfig) == "default default default\n"
+
+
+def test_a_cluster_stops_beside_a_forked_child_that_cannot_start_another() -> None:
+    assert output(CLUSTERS).startswith("stopped while the child lives\na Cluster cannot start in a fork")
