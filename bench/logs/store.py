@@ -7,7 +7,8 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -26,7 +27,7 @@ from bench.sides import Knarr
 
 TEXT_BYTES = 10**9
 PATTERNS = {"words": "timeout|refused", "no words": r"[ :]5\d\d\D+\d{4}[ .]"}
-ROUNDS = 5
+ROUNDS = 3
 
 
 def measure(directory: Path) -> list[Figure]:
@@ -35,8 +36,7 @@ def measure(directory: Path) -> list[Figure]:
 
 
 def measure_here(directory: Path) -> list[Figure]:
-    end, data = int(time.time()), directory / "knarr"
-    store = data / "agent" / "log-store"
+    end, store = int(time.time()), directory / "store"
     tenth = _collect(directory / "files", directory / "tenth", TEXT_BYTES // 10, end)
     ours = _collect(directory / "files", store, TEXT_BYTES, end)
     lines = ours["lines"]
@@ -48,13 +48,13 @@ def measure_here(directory: Path) -> list[Figure]:
         figures = [
             _row("CPU to collect and store", "us/line", peer_cpu / lines * 1e6, ours["cpu"] / lines * 1e6),
             _row("the same as a rate", "lines/s and core", lines / peer_cpu, lines / ours["cpu"]),
-            _row("disk", "MB", peer.disk_bytes() / MB, ours["bytes"] / MB),
         ]
         hour = (end - 3600) * 10**9
-        pod = f'{{kubernetes.pod_name="web-0"}} _time:>={hour} | sort by (_time)'
+        since = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(end - 3600))
+        pod = f'{{kubernetes.pod_name="web-0"}} _time:[{since}, now] | sort by (_time)'
         searches = {f"search everything, {name}": (LogQuery(grep=text), _grep(text)) for name, text in PATTERNS.items()}
         searches["one pod's last hour"] = LogQuery(namespace=corpus.NAMESPACE, pod="web-0", since=hour), pod
-        with Knarr(data).running() as knarr:
+        with _serving(store, directory / "knarr") as knarr:
             for label, (query, logsql) in searches.items():
                 theirs, their_ms = _timed(partial(peer.request, "/select/logsql/query", query=logsql))
                 found, our_ms = _timed(partial(knarr.get, f"{SEARCH_PATH}?{urlencode(query.params())}"))
@@ -62,6 +62,8 @@ def measure_here(directory: Path) -> list[Figure]:
                 if counts[0] != counts[1] or not counts[0]:
                     raise Unavailable(f"{label}: {VICTORIALOGS} finds {counts[0]} lines, knarr {counts[1]}")
                 figures.append(_row(f"{label} ({counts[0]:,} lines)", "ms", their_ms, our_ms))
+    # VictoriaLogs keeps small parts in memory until it stops.
+    figures.append(_row("disk", "MB", peer.disk_bytes() / MB, ours["bytes"] / MB))
     peaks = {"100 MB": tenth["peak"], "1 GB": ours["peak"]}
     return figures + [Figure(f"peak memory to collect and read {k}", "MB", {KNARR: v / MB}) for k, v in peaks.items()]
 
@@ -74,6 +76,17 @@ def _collect(files: Path, store: Path, text_bytes: int, end: int) -> dict[str, A
     if cost["lines"] != lines:
         raise Unavailable(f"knarr has stored {cost['lines']} of {lines} lines")
     return cost
+
+
+@contextmanager
+def _serving(store: Path, data: Path) -> Iterator[Knarr]:
+    """A cluster whose node has this store. Only an empty directory can become a data directory."""
+    with Knarr(data).running(node=True) as knarr:
+        subprocess.run([knarr.command, "down", "--data-dir", data], capture_output=True, check=True)
+        shutil.rmtree(data / "agent" / "log-store")
+        store.rename(data / "agent" / "log-store")
+        knarr.start(node=True)
+        yield knarr
 
 
 def _grep(pattern: str) -> str:

@@ -1,4 +1,4 @@
-"""A VictoriaLogs on loopback, with its default settings."""
+"""A VictoriaLogs on loopback, with its default settings and more time for a search."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class VictoriaLogs:
 def running(directory: Path) -> Iterator[VictoriaLogs]:
     port = free_port("127.0.0.1")
     command = [str(program("victoria-logs")), f"-storageDataPath={directory}", f"-httpListenAddr=127.0.0.1:{port}"]
-    with subprocess.Popen([*command, "-loggerLevel=ERROR"]) as process:
+    with subprocess.Popen([*command, "-loggerLevel=ERROR", "-search.maxQueryDuration=120s"]) as process:
         try:
             while not is_listening("127.0.0.1", port):
                 if process.poll() is not None:
