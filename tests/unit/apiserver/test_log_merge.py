@@ -109,6 +109,10 @@ def extended(text):
         extended(b',"notice":{}'),
         extended(b',"message":1'),
         extended(b'}{"end":true'),
+        line("a", 1)[:-3] + b'\xff"}\n',
+        line("a", 1)[:-3] + b'\x1b"}\n',
+        line("a", 1)[:-3] + b'\\"}\n',
+        line("a", 1).replace(b"2026", b"soon"),
         extended(b',"x":"\xff"'),
         pytest.param(extended(b',"x":' + b"[" * 100_000), id="deep"),
         line("a", 1, namespace="other"),
@@ -122,5 +126,15 @@ def extended(text):
 def test_a_forged_or_invalid_record_ends_the_response_after_the_valid_ones(record):
     items = NodeDecoder("a", LogQuery(namespace="default", pod="web")).feed(line("a", 0) + record)
     assert next(items) == [line("a", 0)[:-1]]
+    with pytest.raises(NodeError):
+        next(items)
+
+
+def test_a_second_time_field_is_checked_in_every_line():
+    first, second = (
+        line("a", n).replace(b',"message"', b',"time":"%b","message"' % time_of(line("a", 0))) for n in (0, 1)
+    )
+    items = NodeDecoder("a", LogQuery()).feed(first + second)
+    assert next(items) == [first[:-1]]
     with pytest.raises(NodeError):
         next(items)

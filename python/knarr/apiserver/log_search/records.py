@@ -25,9 +25,11 @@ CAUGHT_UP: Final = b'{"caughtUp":true}\n'
 RECORD_BYTES_MAX: Final = 10 << 20
 """A line of 1 MiB needs up to 6 MiB in JSON, and 1.4 MiB more in base64."""
 _NOTICE_CHARACTERS_MAX: Final = 1000
-_LINE: Final = re.compile(rb'\{"time":"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z)","node":"([^"]*)"')
+_TIME: Final = re.compile(rb'\{"time":"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}Z)"')
+_LINE: Final = re.compile(_TIME.pattern + rb',"node":"([^"]*)"')
+_MESSAGE_KEY: Final = b',"message":'
 _RESERVED: Final = frozenset(("notice", "caughtUp", "end", "partial"))
-_decode = json.JSONDecoder().decode
+_DECODER: Final = json.JSONDecoder()
 
 time_of: Callable[[bytes], bytes] = itemgetter(slice(9, 39))
 """The time of an encoded line. These bytes sort like the time itself."""
@@ -94,9 +96,17 @@ class NodeDecoder:
 
     def _items(self, encoded: list[bytes]) -> Iterator[Item]:
         lines: list[bytes] = []
+        # Parsing is most of a search's cost, so what the lines of a container have in common is parsed once.
+        checked: set[bytes] = set()
         for text in filter(None, encoded):
+            source = _source_fields(text) if self._is_new is None else b""
+            if source in checked:
+                lines.append(text)
+                continue
             record = _parse(text)
             if self._is_line(text, record):
+                if source and "time" not in _parse(b'{"message":""%b}' % source):
+                    checked.add(source)
                 if self._is_new is None or self._is_new(record):
                     lines.append(text)
                 continue
@@ -133,10 +143,22 @@ class NodeDecoder:
         raise NodeError("it sent an invalid record")
 
 
+def _source_fields(text: bytes) -> bytes:
+    """What stands between a line's time and its message. Empty unless both are valid, and the message ends the line."""
+    head, at = _TIME.match(text), text.rfind(_MESSAGE_KEY + b'"')
+    if head is None or at < 0:
+        return b""
+    try:
+        rest = text[at + len(_MESSAGE_KEY) :].decode()
+        return text[head.end() : at] if rest[_DECODER.raw_decode(rest)[1] :] == "}" else b""
+    except ValueError:
+        return b""
+
+
 def _parse(text: bytes) -> Record:
     """Empty for anything but a JSON object."""
     try:
-        record = _decode(text.decode())
+        record = _DECODER.decode(text.decode())
     except (ValueError, RecursionError):
         return {}
     return record if isinstance(record, dict) else {}
