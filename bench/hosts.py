@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from knarr.agent.containerd import import_images
+from knarr.agent.daemons.containerd import import_images
 
 from bench.programs import ROOT
 

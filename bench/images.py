@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from knarr.agent import AgentConfig
-from knarr.agent.containerd import Containerd, snapshotter
+from knarr.agent.daemons.containerd import Containerd, snapshotter
 from knarr.containerd import Client
 from knarr.kits.oci import Archive, add_file
 

@@ -241,8 +241,9 @@ class Peer(Side):
 
     def _start_containerd(self) -> str:
         """Returns its endpoint."""
-        from knarr.agent import AgentConfig, cni
-        from knarr.agent.containerd import Containerd
+        from knarr.agent import AgentConfig
+        from knarr.agent.daemons.containerd import Containerd
+        from knarr.agent.host import cni
 
         data_dir = self.folder / "node"
         config = AgentConfig(kubeconfig=self.kubeconfig, node_name=NODE, node_ip=self.address, data_dir=data_dir)

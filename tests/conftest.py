@@ -95,7 +95,7 @@ def real(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[Hos
     cluster, or have leftovers of a killed one.
     """
     assert os.geteuid() == 0, "tests with real containers need root"
-    from knarr.agent.containerd import import_images
+    from knarr.agent.daemons.containerd import import_images
 
     with hosts(1) as [(name, address)]:
         made = HostCluster(tmp_path_factory.mktemp("real") / "data", address, 6443, "cri", namespace=name)

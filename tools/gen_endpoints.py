@@ -46,7 +46,7 @@ of all namespaces, leave `namespaces/{namespace}` out of the path.
 NODE_HEAD = """
 ## On each node, port 10250
 
-TLS, HTTP and authentication are in Rust (`_core.NodeServer`), the handlers in Python (`python/knarr/agent/server.py`).
+TLS, HTTP and authentication are in Rust (`_core.NodeServer`), the handlers in Python (`python/knarr/agent/server`).
 Rust also forwards the bytes of exec, attach and port-forward to the container runtime.
 
 | path | handled by |

@@ -62,7 +62,7 @@ class HostCluster(Cluster):
     @property
     def socket(self) -> str:
         from knarr.agent import AgentConfig
-        from knarr.agent.containerd import Containerd
+        from knarr.agent.daemons.containerd import Containerd
 
         config = AgentConfig(
             kubeconfig=self.kubeconfig, node_name=self.node, node_ip=self.address, data_dir=self.data_dir

@@ -16,9 +16,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from knarr.agent import AgentError, mounts
-from knarr.agent.containerd import Containerd, snapshotter
-from knarr.agent.stores import store_of
+from knarr.agent import AgentError
+from knarr.agent.daemons.containerd import Containerd, snapshotter
+from knarr.agent.host import mounts
+from knarr.agent.images.store import store_of
 from knarr.containerd import ArchiveError, Client, Container, Error, NotFound
 from knarr.containerd.api import task_events_pb2
 from knarr.containerd.archive import processors

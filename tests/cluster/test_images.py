@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 from clusters import KNARR, ROOT, Done, eventually, run
-from knarr.agent.image_transfers import transfers_of
-from knarr.agent.loaded import LIST, NAMESPACE, Entry
+from knarr.agent.images.sync import LIST, NAMESPACE, Entry
+from knarr.agent.images.sync_status import transfers_of
 from knarr.kits.oci import Archive, add_file
 
 from .agent.dockerd import shared

@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 from clusters import KNARR, Done, eventually, logs, run
-from knarr.agent.containerd import import_images
+from knarr.agent.daemons.containerd import import_images
 
 from .hosts import HostCluster, Traces, hosts
 

@@ -59,7 +59,7 @@ def somebody(tmp_path: Path) -> Iterator[tuple[Somebody, str]]:
 
 
 def test_only_our_own_sandboxes_are_touched(somebody: tuple[Somebody, str], tmp_path: Path, images: Path) -> None:
-    from knarr.agent.containerd import import_images
+    from knarr.agent.daemons.containerd import import_images
 
     there, address = somebody
     made = HostCluster(tmp_path / "data", address, 6443, "cri", ("--cri", there.endpoint), namespace=there.namespace)

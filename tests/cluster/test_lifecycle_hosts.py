@@ -60,7 +60,7 @@ ROLES = ("supervisor", "server", "controllers", "agent", "containerd")
 
 
 def start(made: HostCluster, images: Path) -> None:
-    from knarr.agent.containerd import import_images
+    from knarr.agent.daemons.containerd import import_images
 
     done = made.up()
     assert done.code == 0, done.err + logs(made)

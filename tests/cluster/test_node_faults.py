@@ -16,7 +16,7 @@ set -eu
 mount -t tmpfs none /run
 pod() { mkdir -p /run/netns; touch /run/netns/$1; unshare --net mount --bind /proc/self/ns/net /run/netns/$1; }
 remove() { umount -l /run/netns/$1; rm /run/netns/$1; }
-agent() { "$PYTHON" -c "import sys; from knarr.agent import netns; $1" "$2"; }
+agent() { "$PYTHON" -c "import sys; from knarr.agent.host import netns; $1" "$2"; }
 """
 DOCKER = ("-P FORWARD DROP", "-N DOCKER-USER", "-A DOCKER-USER -j RETURN", "-I FORWARD -j DOCKER-USER")
 

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 from clusters import KNARR, Cluster, cluster, eventually, run
-from knarr.agent.node import STATUS_PERIOD_SECONDS
+from knarr.agent.node.status import STATUS_PERIOD_SECONDS
 
 from .nodes import joined
 

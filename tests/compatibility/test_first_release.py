@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from knarr import Cluster, controllers
 from knarr.agent import AgentConfig
-from knarr.agent.node import NodeStatus
+from knarr.agent.node.status import NodeStatus
 from knarr.agent.runtime import ContainerSpec
 from knarr.agent.volumes import Context
 from knarr.api import all_kinds

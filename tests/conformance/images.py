@@ -16,7 +16,7 @@ import tempfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from knarr.agent.containerd import pause_archive
+from knarr.agent.daemons.containerd import pause_archive
 from knarr.cluster.pki import ensure_authority
 from knarr.kits.oci import add_directory, add_file, add_link
 

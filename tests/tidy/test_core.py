@@ -13,13 +13,13 @@ ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "python" / "knarr"
 # the modules that may use the core; all others go through them
 IMPORTERS = {
-    "agent/containerd.py": "the program of a sandbox, which the core carries",
+    "agent/daemons/containerd.py": "the program of a sandbox, which the core carries",
     "agent/log_store/collector.py": "the log store",
     "agent/log_store/search.py": "its searches",
     "agent/log_store/shipping.py": "encoded batches of the log store",
     "agent/log_store/shipping_transports.py": "the responses of OTLP",
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
-    "agent/serve.py": "the node's HTTPS server",
+    "agent/server/dispatch.py": "the node's HTTPS server",
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/server.py": "the composition of the server",
     "client/follow.py": "views that the transport feeds",

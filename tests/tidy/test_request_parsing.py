@@ -12,9 +12,9 @@ ROOT = Path(__file__).parents[2]
 GATEWAY = ("rust/knarr-gateway/src", "rust/knarr-py/src")
 PYTHON_SERVERS = (
     "python/knarr/apiserver",
-    "python/knarr/agent/access.py",
-    "python/knarr/agent/serve.py",
-    "python/knarr/agent/server.py",
+    "python/knarr/agent/server/access.py",
+    "python/knarr/agent/server/dispatch.py",
+    "python/knarr/agent/server/handlers.py",
 )
 
 

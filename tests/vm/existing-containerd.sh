@@ -20,7 +20,7 @@ END
 systemctl enable --now containerd
 /usr/lib/knarr/bin/python - <<'END'
 from pathlib import Path
-from knarr.agent.containerd import pause_archive
+from knarr.agent.daemons.containerd import pause_archive
 pause_archive("knarr.dev/pause:1").write(Path("/srv/pause.tar"))
 END
 ctr -n k8s.io images import /srv/pause.tar

@@ -3,10 +3,9 @@
 Knows the pods of one node, its runtime, and the client interface. Does not know other nodes, the store or the
 scheduler.
 
-Start reading at `step.py`, which decides what to do (a pure function of pod, observed state and time), and
-`status.py`, which computes the reported status (pure). `worker.py` carries out the decisions for one pod, and
-`agent.py` starts everything. The other files have one topic each: `volumes/`, `probes.py`, `images.py`,
-`containerd.py`, `node.py`, `logs.py`, `server.py`.
+Start reading at `pods/step.py`, which decides what to do (a pure function of pod, observed state and time), and
+`pods/status.py`, which computes the reported status (pure). `pods/worker.py` carries out the decisions for one pod,
+and `agent.py` starts everything. Each directory is one part, which its `__init__.py` describes.
 
 This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """
@@ -63,8 +62,8 @@ def run(
 def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | None:
     """(message, hint) if this machine lacks something for real containers, else None. cri: an endpoint, or None for
     knarr's own containerd. docker: the endpoint of a Docker Engine to use instead; "" for the usual one."""
-    from . import requirements
-    from .paths import cni_bin_dir
+    from .host import requirements
+    from .host.paths import cni_bin_dir
 
     try:
         requirements.require_root()
@@ -93,7 +92,7 @@ def remove_node(
     """
     import asyncio
 
-    from .drain import drain_and_remove
+    from .node.teardown import drain_and_remove
     from .runtime import RuntimeCallError
 
     config = node_config(data_dir, node_name, cri or "", docker, cni_bin_dir)
@@ -108,14 +107,14 @@ def remove_node(
 def end_lost_node(data_dir: str, node: str) -> None:
     """Remove the node with this id, whose data was deleted, from the network namespace that it used. Blocks. Raises
     OSError."""
-    from . import lost
+    from .node import orphan_cleanup
 
-    lost.end(node_config(data_dir, "", ""), node)
+    orphan_cleanup.end(node_config(data_dir, "", ""), node)
 
 
 def remove_leftovers() -> None:
     """Remove what the pods of a deleted node shared in this network namespace."""
-    from . import leftovers
+    from .node import leftovers
 
     leftovers.remove(node_config("", "", ""))
 

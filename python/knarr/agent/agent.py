@@ -19,43 +19,45 @@ from knarr.kits.tasks import Latch, TaskFailure, TaskSet, describe_error, report
 from knarr.network import links, masquerade
 from knarr.network.nft import NftError
 
-from . import cni, figures, hostpaths, netns, shutdown
-from .access import Access
-from .admission import admit
-from .cgroups import Cgroups, parent_path
 from .config import AgentConfig, instance_id
-from .containerd import Containerd
-from .containers import log_path
-from .drain import end_sandboxes
+from .daemons.containerd import Containerd
 from .events import NodeRecorder
-from .housekeeping import Housekeeper
-from .images import Images
-from .listening import listening
+from .host import cni, kubelet_directories, netns
+from .host.cgroups import Cgroups, parent_path
+from .host.resolv_conf import read_resolv_conf
+from .images.pull import Images
+from .images.registries import Registries
 from .log_store.collector import LogCollector
 from .log_store.search import LogSearches
-from .logs import rotate
-from .machine import check_reserved, unreserved
-from .node import NODES, STATUS_TASK, NodeStatus
-from .objects import SERVICES, Objects, Tokens
-from .observed import Rejection
-from .pleg import Pleg
-from .podspec import NodeFacts
-from .pressure import THRESHOLDS, refusal
-from .qos import QosGroups
-from .registries import Registries
-from .reporter import PODS
-from .resize import Hindrance, hindrance
-from .resolver import read_resolv_conf
+from .node import shutdown
+from .node.housekeeping import Housekeeper
+from .node.machine import check_reserved, unreserved
+from .node.pressure import THRESHOLDS, refusal
+from .node.qos_cgroups import QosGroups
+from .node.status import NODES, STATUS_TASK, NodeStatus
+from .node.teardown import end_sandboxes
+from .node.used_ports import listening
+from .pods.admission import admit
+from .pods.container_start import log_path
+from .pods.observed import Rejection
+from .pods.pleg import Pleg
+from .pods.podspec import NodeFacts
+from .pods.referenced_objects import SERVICES, Objects, Tokens
+from .pods.resize import Hindrance, hindrance
+from .pods.shared import Shared
+from .pods.status import Host
+from .pods.status_reporter import PODS
+from .pods.worker import PodWorker
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
-from .serve import NodeApi
-from .server import Handlers
-from .shared import Shared
-from .status import Host
+from .server import metrics
+from .server.access import Access
+from .server.dispatch import NodeApi
+from .server.handlers import Handlers
+from .server.logs import rotate
 from .volumes import in_disk_thread, teardown
-from .worker import PodWorker
 
 if TYPE_CHECKING:
-    from .networking import Networking
+    from .node.networking import Networking
 
 log = logging.getLogger(__name__)
 
@@ -116,7 +118,7 @@ class Agent:
         # Logs and volumes below may be read by all: nobody else comes here.
         config.pods_dir.parent.chmod(0o700)
         if config.host_paths:
-            await asyncio.to_thread(hostpaths.make, config)
+            await asyncio.to_thread(kubelet_directories.make, config)
         if config.real:
             await asyncio.to_thread(self._registries.load)
         self.recorder = NodeRecorder(self._client, config.node_name)
@@ -236,7 +238,7 @@ class Agent:
         if self.config.real:  # hollow containers write nothing and use nothing
             supervise("log-rotation", self._rotate, critical=False)
             supervise("eviction", self.keeper.run, critical=False)
-        if self.config.host_paths and hostpaths.owned(self.config):
+        if self.config.host_paths and kubelet_directories.owned(self.config):
             supervise("log-links", self._link_logs, critical=False)
         supervise("node-watch", self._follow_node, critical=False)
         for number, companion in enumerate(companions):
@@ -283,11 +285,11 @@ class Agent:
 
             return HollowRuntime(config.pod_cidr or config.cluster_cidr, config.node_name, self._annotations)
         if config.runtime == "docker":
-            from .docker import start
+            from .daemons.docker import start
 
             return await start(config, self._registries)
+        from .daemons.cri_wait import wait_for_cri
         from .runtime.cri import CriRuntime
-        from .runtime_wait import wait_for_cri
 
         if config.cri_endpoint:
             await wait_for_cri(config.cri_endpoint)
@@ -305,7 +307,7 @@ class Agent:
         config = self.config
         if not config.real or config.proxy_kubeconfig is None:
             return None
-        from .networking import Networking
+        from .node.networking import Networking
 
         client = HttpClient(load_kubeconfig(config.proxy_kubeconfig))
         self._clients.append(client)
@@ -411,7 +413,7 @@ class Agent:
             "kubelet_running_pods": sum(any(s.ready for s in w.sandboxes.values()) for w in self.workers.values()),
             'kubelet_running_containers{container_state="running"}': running,
             "kubelet_desired_pods": len(self.workers),
-            f'kubelet_node_name{{node="{figures.escape_label(self.config.node_name)}"}}': 1,
+            f'kubelet_node_name{{node="{metrics.escape_label(self.config.node_name)}"}}': 1,
             "process_start_time_seconds": self._started,
             "process_cpu_seconds_total": time.process_time(),
             "knarr_agent_events_dropped_total": self.recorder.dropped,
@@ -548,12 +550,12 @@ class Agent:
 
     async def _link_logs(self) -> None:
         while True:
-            await asyncio.to_thread(hostpaths.keep_links, self._log_links())
+            await asyncio.to_thread(kubelet_directories.keep_links, self._log_links())
             await asyncio.sleep(ROTATE_SECONDS)
 
     def _log_links(self) -> dict[str, str]:
         workers = self.workers.values()
-        return dict(hostpaths.link(w.pod, c) for w in workers for c in w.containers.values() if c.started_at)
+        return dict(kubelet_directories.link(w.pod, c) for w in workers for c in w.containers.values() if c.started_at)
 
     async def _rotate_one(self, worker: PodWorker, container: Container) -> None:
         path = log_path(self.facts(), worker.pod, container)

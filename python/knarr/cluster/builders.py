@@ -14,10 +14,10 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from knarr.agent.docker import answering
+from knarr.agent.daemons.docker import answering
 from knarr.agent.errors import AgentError
+from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
-from knarr.agent.stores import DockerStore
 from knarr.cluster.config import Config
 from knarr.cluster.images import Say, load, refuse_without_images, refusing
 from knarr.cluster.refusal import Refusal

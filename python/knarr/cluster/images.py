@@ -1,7 +1,7 @@
 """`knarr image`: loads images from an archive onto the cluster's nodes, without a registry.
 
 The archive is loaded into the runtime of this host's node, and its images are added to the cluster's list. The
-nodes do the rest (knarr.agent.loaded). The Node objects show which node has which images.
+nodes do the rest (knarr.agent.images.sync). The Node objects show which node has which images.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
-from knarr.agent.image_transfers import Transfer, transfers_of
-from knarr.agent.loaded import CONFIG_MAPS, LIST, NAMESPACE, Entry, entries
-from knarr.agent.stores import store_of
+from knarr.agent.images.store import store_of
+from knarr.agent.images.sync import CONFIG_MAPS, LIST, NAMESPACE, Entry, entries
+from knarr.agent.images.sync_status import Transfer, transfers_of
 from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, Resource, load_kubeconfig
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal

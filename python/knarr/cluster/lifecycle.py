@@ -405,7 +405,7 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
 
 def delete_data(config: Config) -> None:
     """Delete the data directory, its settings last, so that an interrupted deletion can be repeated. Raises Refusal."""
-    from knarr.agent.mounts import mount_points
+    from knarr.agent.host.mounts import mount_points
 
     directory = config.paths.data_dir.resolve()
     mounted = mount_points(directory)

@@ -4,7 +4,7 @@
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
 
 Only one Service can have a port: the one that already has it, otherwise the oldest. An annotation of each Node lists
-the ports that programs and pods use there (knarr.agent.listening). Services with a loadBalancerClass are ignored.
+the ports that programs and pods use there (knarr.agent.node.used_ports). Services with a loadBalancerClass are ignored.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
 

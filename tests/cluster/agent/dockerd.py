@@ -16,8 +16,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from knarr.agent.cgroups import Cgroups
-from knarr.agent.mounts import unmount_below
+from knarr.agent.host.cgroups import Cgroups
+from knarr.agent.host.mounts import unmount_below
 from polling import eventually
 
 CGROUP = f"/knarr-dockerd-{os.getpid()}"

@@ -16,13 +16,13 @@ from pathlib import Path
 from typing import Any
 
 from knarr.agent import AgentConfig
-from knarr.agent import cni as pod_network
 from knarr.agent.agent import Agent
-from knarr.agent.containerd import Containerd
-from knarr.agent.drain import drain_and_remove
+from knarr.agent.daemons.containerd import Containerd
+from knarr.agent.host import cni as pod_network
+from knarr.agent.images.store import store_of
+from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
-from knarr.agent.stores import store_of
 from knarr.client import Connection
 from polling import DEADLINE_SECONDS, until
 
@@ -67,7 +67,7 @@ def config_for(data_dir: Path, runtime: str = "cri", **more: Any) -> AgentConfig
 @contextlib.asynccontextmanager
 async def own_docker(tmp_path: Path) -> AsyncIterator[Runtime]:
     """A runtime with the Docker Engine of these tests, and with its own pod network."""
-    from knarr.agent import docker
+    from knarr.agent.daemons import docker
 
     config = config_for(tmp_path, "docker", docker_endpoint=shared().endpoint)
     folder = tmp_path / "agent" / "cni"
@@ -213,7 +213,7 @@ class TestNode:
         return str(await until(check))
 
     async def logs(self, pod: str, container: str = "c0", **query: str) -> str:
-        from knarr.agent.server import Chunks
+        from knarr.agent.server.handlers import Chunks
 
         assert self.agent is not None
         flat = {k: [v] for k, v in query.items()}

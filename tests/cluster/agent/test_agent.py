@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent import mounts
 from knarr.agent.config import instance_id
-from knarr.agent.containerd import Containerd
-from knarr.agent.drain import drain_and_remove
+from knarr.agent.daemons.containerd import Containerd
+from knarr.agent.host import mounts
+from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Sandbox
-from knarr.agent.server import Upgrade, Whole
+from knarr.agent.server.handlers import Upgrade, Whole
 from polling import until
 
 from .node import CIDR, NODE, TestNode
@@ -352,7 +352,7 @@ async def test_a_node_without_a_range_says_so_and_takes_the_next(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cluster had no range left when the node registered."""
-    monkeypatch.setattr("knarr.agent.node.STATUS_PERIOD_SECONDS", 0.2)
+    monkeypatch.setattr("knarr.agent.node.status.STATUS_PERIOD_SECONDS", 0.2)
     node = TestNode(tmp_path)
     node.api.pod_cidr = ""
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent.server import Whole
+from knarr.agent.server.handlers import Whole
 
 from .node import TestNode
 
@@ -20,7 +20,7 @@ LOOP = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
 async def node(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[TestNode]:
-    monkeypatch.setattr("knarr.agent.housekeeping.LOOK_SECONDS", 0.2)
+    monkeypatch.setattr("knarr.agent.node.housekeeping.LOOK_SECONDS", 0.2)
     async with TestNode(tmp_path, request.param, eviction_hard={}) as made:
         yield made
 

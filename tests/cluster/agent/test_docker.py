@@ -82,7 +82,7 @@ async def test_addresses_are_freed_after_a_power_cut_and_a_prune(tmp_path: Path)
 
 async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:
     from knarr.agent import preflight
-    from knarr.agent.docker import answering
+    from knarr.agent.daemons.docker import answering
 
     endpoint = f"unix://{tmp_path}/docker.sock"
     with pytest.raises(AgentError, match=f"no Docker Engine responds on {endpoint}") as caught:

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from knarr.agent import hostpaths, mounts
 from knarr.agent.config import AgentConfig
-from knarr.agent.paths import CNI_PLUGINS
+from knarr.agent.host.paths import CNI_PLUGINS
 
 data = Path(sys.argv[1])
 plugins = data / "plugins"

@@ -7,9 +7,9 @@ import contextlib
 import json
 
 import pytest
-from knarr.agent.containerd import Containerd
-from knarr.agent.drain import drain_and_remove
-from knarr.agent.server import Chunks
+from knarr.agent.daemons.containerd import Containerd
+from knarr.agent.node.teardown import drain_and_remove
+from knarr.agent.server.handlers import Chunks
 from knarr.kits.log_settings import LogSettings
 from polling import until
 

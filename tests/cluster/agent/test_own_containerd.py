@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.containerd import Containerd
+from knarr.agent.daemons.containerd import Containerd
+from knarr.agent.daemons.cri_wait import wait_for_cri
 from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.cri import CriRuntime
-from knarr.agent.runtime_wait import wait_for_cri
 
 from .node import config_for, own_containerd
 
@@ -32,7 +32,7 @@ async def test_state_and_driver_survive_an_upgrade_but_not_a_reboot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, systemd = tmp_path / "agent" / "containerd", tmp_path / "systemd"
-    monkeypatch.setattr("knarr.agent.containerd.SYSTEMD_RUNNING", systemd)
+    monkeypatch.setattr("knarr.agent.daemons.containerd.SYSTEMD_RUNNING", systemd)
     markers = [directory / name / "marker" for name in ("state", "runc")]
     async with own_containerd(tmp_path) as runtime:
         sandbox = await runtime.run_sandbox(SandboxSpec("p", "default", "uid", 0))
@@ -63,6 +63,6 @@ async def test_the_nri_socket_of_the_machine_is_left_alone(tmp_path: Path) -> No
 async def test_the_wait_for_a_missing_runtime_ends_with_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("knarr.agent.runtime_wait.STALL_SECONDS", 0.05)
+    monkeypatch.setattr("knarr.agent.daemons.cri_wait.STALL_SECONDS", 0.05)
     with pytest.raises(AgentError, match=r"none\.sock does not respond: .*No such file"):
         await wait_for_cri(f"unix://{tmp_path}/none.sock")

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from knarr.agent.registries import FILE
+from knarr.agent.images.registries import FILE
 from knarr.agent.runtime import SandboxSpec
 from knarr.cluster.pki import ensure_authority
 from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
@@ -140,7 +140,7 @@ async def test_a_registry_with_its_own_ca_and_logins_and_a_mirror(tmp_path: Path
 
 async def test_images_are_pulled_and_loaded_without_overlayfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As for a data directory inside a container."""
-    monkeypatch.setattr("knarr.agent.containerd.snapshotter", lambda _directory: "native")
+    monkeypatch.setattr("knarr.agent.daemons.containerd.snapshotter", lambda _directory: "native")
     with registry() as (address, _):
         async with own_containerd(tmp_path) as runtime:
             pulled = await runtime.pull_image(f"{address}/busybox:1", None, SandboxSpec("p", "default", "uid", 0))

@@ -6,9 +6,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from knarr.agent import mounts
-from knarr.agent.cgroups import Cgroups
 from knarr.agent.config import instance_id
+from knarr.agent.host import mounts
+from knarr.agent.host.cgroups import Cgroups
 
 from .node import TestNode
 

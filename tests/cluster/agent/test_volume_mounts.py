@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from knarr.agent import mounts
+from knarr.agent.host import mounts
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.volumes import subpath, teardown
 from knarr.kits import tree

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.agent.access import ALLOWED_SECONDS, ANONYMOUS, REFUSED_SECONDS, Access, Asker, subresources, trusted
+from knarr.agent.server.access import ALLOWED_SECONDS, ANONYMOUS, REFUSED_SECONDS, Access, Asker, subresources, trusted
 from knarr.client import ApiError
 
 STRANGER = Asker(ANONYMOUS)

@@ -7,9 +7,9 @@ import os
 from pathlib import Path
 
 import pytest
-from knarr.agent import slices
-from knarr.agent.cgroups import Cgroups, parent_path
-from knarr.agent.qos import QosGroups
+from knarr.agent.host import slices
+from knarr.agent.host.cgroups import Cgroups, parent_path
+from knarr.agent.node.qos_cgroups import QosGroups
 from knarr.agent.runtime import Limits
 
 LIMITS = Limits(cpu_shares=102, cpu_quota=20_000, cpu_period=100_000, memory=64 << 20)

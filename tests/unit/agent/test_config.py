@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.agent.admission import admit, demands
-from knarr.agent.containers import read_termination
-from knarr.agent.env import ConfigError, Sources, environment, expand, go_quote, resource_value, service_variables
-from knarr.agent.images import credentials, default_policy, default_tag
-from knarr.agent.podspec import (
+from knarr.agent.images.pull import credentials, default_policy, default_tag
+from knarr.agent.pods.admission import admit, demands
+from knarr.agent.pods.container_start import read_termination
+from knarr.agent.pods.env import ConfigError, Sources, environment, expand, go_quote, resource_value, service_variables
+from knarr.agent.pods.podspec import (
     TERMINATION_PATH,
     NodeFacts,
     dns,
@@ -25,9 +25,9 @@ from knarr.agent.podspec import (
     subpath,
     termination_file,
 )
-from knarr.agent.resources import container_limits, oom_score, pod_limits, qos_class
+from knarr.agent.pods.resources import container_limits, oom_score, pod_limits, qos_class
+from knarr.agent.pods.security import container_security
 from knarr.agent.runtime import Container, ContainerState, Image
-from knarr.agent.security import container_security
 from knarr.kits.quantity import milli, quantity, whole
 
 

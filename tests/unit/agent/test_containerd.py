@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from knarr._core import PAUSE
 from knarr.agent import AgentConfig
-from knarr.agent.containerd import Containerd, pause_archive
+from knarr.agent.daemons.containerd import Containerd, pause_archive
 from polling import DEADLINE_SECONDS, eventually
 
 
@@ -61,7 +61,7 @@ def test_a_containerd_is_found_whose_starter_was_killed_before_it_noted_it(
     config = AgentConfig(
         kubeconfig=tmp_path / "none", node_name="n", node_ip="127.0.0.1", data_dir=tmp_path / "d", bind="127.0.0.1"
     )
-    monkeypatch.setattr("knarr.agent.containerd.write_atomic", lambda *_: None)
+    monkeypatch.setattr("knarr.agent.daemons.containerd.write_atomic", lambda *_: None)
     containerd = Containerd(config, str(fake))
     assert containerd.running() is None
     containerd._spawn()
@@ -112,7 +112,7 @@ def test_shims_that_containerd_forgot_are_ended_with_their_sockets_and_no_others
     def socket_of(of: Containerd) -> Path:
         return tmp_path / hashlib.sha256(f"{of.socket}/k8s.io/0123".encode()).hexdigest()
 
-    monkeypatch.setattr("knarr.agent.containerd.SHIM_SOCKETS", tmp_path)
+    monkeypatch.setattr("knarr.agent.daemons.containerd.SHIM_SOCKETS", tmp_path)
     ours, theirs = Containerd(config("a")), Containerd(config("b"))
     for each in (ours, theirs):
         socket_of(each).touch()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.docker import answering
+from knarr.agent.daemons.docker import answering
 from knarr.agent.runtime import (
     ContainerSpec,
     ContainerState,

@@ -91,7 +91,7 @@ async def test_what_a_pod_held_is_free_when_it_is_gone(tmp_path: Path, monkeypat
 
 async def test_what_others_write_to_the_node_counts_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A label that a pod requires, set just before the pod is created; and a condition that only the agent reports."""
-    monkeypatch.setattr("knarr.agent.node.STATUS_PERIOD_SECONDS", 0.1)
+    monkeypatch.setattr("knarr.agent.node.status.STATUS_PERIOD_SECONDS", 0.1)
     async with TestNode(tmp_path, "hollow") as node:
         there = node.api.get("nodes", NODE)
         assert there is not None
@@ -159,7 +159,7 @@ async def test_what_the_disk_refuses_is_tried_again_after_a_pause(
                 raise OSError("No space left on device")
             return tmp_path / "there"
 
-        monkeypatch.setattr(f"knarr.agent.containers.{place}", refuse)
+        monkeypatch.setattr(f"knarr.agent.pods.container_start.{place}", refuse)
         node.run("p", {})
         await node.api.until(lambda: tries > 0)
         await asyncio.sleep(0.3)

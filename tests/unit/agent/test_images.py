@@ -8,8 +8,8 @@ import json
 from typing import Any, cast
 
 import pytest
-from knarr.agent.images import ImageError, Images
-from knarr.agent.pull_secrets import credentials
+from knarr.agent.images.pull import ImageError, Images
+from knarr.agent.images.pull_secrets import credentials
 from knarr.agent.runtime import Image, Runtime, RuntimeCallError
 
 IMAGE = "reg.example/private:1"

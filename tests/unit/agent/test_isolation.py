@@ -8,13 +8,13 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent.containers import ContainerStarter
-from knarr.agent.env import ConfigError
-from knarr.agent.isolation import RECURSIVE_MOUNTS, Support, enforce, thermal_paths
-from knarr.agent.podspec import NodeFacts, container_spec
+from knarr.agent.pods.container_start import ContainerStarter
+from knarr.agent.pods.env import ConfigError
+from knarr.agent.pods.isolation import RECURSIVE_MOUNTS, Support, enforce, thermal_paths
+from knarr.agent.pods.podspec import NodeFacts, container_spec
+from knarr.agent.pods.security import APPARMOR_ANNOTATION
 from knarr.agent.runtime import ContainerSpec, Image, Mount, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.cri import container_config
-from knarr.agent.security import APPARMOR_ANNOTATION
 
 NOTHING = Support()
 EVERYTHING = Support(apparmor=True, host_selinux=True, runtime_selinux=True, recursive_readonly=True)

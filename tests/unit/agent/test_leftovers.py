@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from knarr.agent.leftovers import removals, remove_results
+from knarr.agent.node.leftovers import removals, remove_results
 
 NETWORK = "knarr0"
 SHARED = """*nat

@@ -6,8 +6,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from knarr.agent import hostpaths
-from knarr.agent.listening import ports
+from knarr.agent.host import kubelet_directories
+from knarr.agent.node.used_ports import ports
 from knarr.agent.runtime import Container, ContainerState
 
 TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -26,22 +26,24 @@ def test_what_listens_for_others() -> None:
 
 def test_the_names_of_logs_and_who_may_have_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pod = {"metadata": {"name": "web-1", "namespace": "d", "uid": "u"}}
-    name, target = hostpaths.link(pod, Container("abc", "s", "c", 2, ContainerState.RUNNING, 1))
+    name, target = kubelet_directories.link(pod, Container("abc", "s", "c", 2, ContainerState.RUNNING, 1))
     assert (name, target) == ("web-1_d_c-abc.log", "/var/log/pods/d_web-1_u/c/2.log")
-    monkeypatch.setattr(hostpaths, "LINKS", tmp_path)
-    hostpaths.keep_links({name: target, "old.log": "/x"})
-    hostpaths.keep_links({name: target})
+    monkeypatch.setattr(kubelet_directories, "LINKS", tmp_path)
+    kubelet_directories.keep_links({name: target, "old.log": "/x"})
+    kubelet_directories.keep_links({name: target})
     assert [path.name for path in tmp_path.iterdir()] == [name] and str((tmp_path / name).readlink()) == target
-    assert hostpaths.is_free(tmp_path) and hostpaths.is_free(tmp_path / "none"), "a dead link is nobody's"
+    assert kubelet_directories.is_free(tmp_path) and kubelet_directories.is_free(tmp_path / "none"), (
+        "a dead link is nobody's"
+    )
     (tmp_path / "file").touch()
-    assert not hostpaths.is_free(tmp_path)
+    assert not kubelet_directories.is_free(tmp_path)
 
 
 def test_log_links_of_another_kubelet_stay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hostpaths, "LINKS", tmp_path)
+    monkeypatch.setattr(kubelet_directories, "LINKS", tmp_path)
     (tmp_path / "file").touch()
     (tmp_path / "other.log").symlink_to(tmp_path / "file")
     pod = {"metadata": {"name": "p" * 200, "namespace": "d", "uid": "u"}}
-    name, target = hostpaths.link(pod, Container("a" * 64, "s", "c", 2, ContainerState.RUNNING, 1))
-    hostpaths.keep_links({name: target})
+    name, target = kubelet_directories.link(pod, Container("a" * 64, "s", "c", 2, ContainerState.RUNNING, 1))
+    kubelet_directories.keep_links({name: target})
     assert {path.name for path in tmp_path.iterdir()} == {"file", "other.log", name}

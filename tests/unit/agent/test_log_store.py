@@ -17,8 +17,8 @@ from knarr.agent.log_store.budget import budget
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.log_store.search import LogSearches, TooManySearches
 from knarr.agent.log_store.sources import owners
-from knarr.agent.logs import normal_time
-from knarr.agent.pressure import THRESHOLDS, Seen
+from knarr.agent.node.pressure import THRESHOLDS, Seen
+from knarr.agent.server.logs import normal_time
 from knarr.kits.log_query import LogQuery
 from knarr.kits.log_settings import LogSettings
 from polling import eventually, until

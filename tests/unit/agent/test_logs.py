@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.agent.logs import LogOptions, last_lines, parse_line, read, rotate, tail_offset
+from knarr.agent.server.logs import LogOptions, last_lines, parse_line, read, rotate, tail_offset
 from polling import DEADLINE_SECONDS, until
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.machine import Machine, allocatable, check_reserved, huge_page_resources
+from knarr.agent.node.machine import Machine, allocatable, check_reserved, huge_page_resources
 
 from tests.cluster.agent.node import config_for
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.objects import WATCHES_PER_CLIENT, Objects, volume_of
+from knarr.agent.pods.referenced_objects import WATCHES_PER_CLIENT, Objects, volume_of
 from knarr.agent.volumes import VolumeError
 from knarr.client.protocol import Client
 

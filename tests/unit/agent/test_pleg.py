@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, cast
 
-from knarr.agent.pleg import Pleg
-from knarr.agent.podspec import POD_UID
+from knarr.agent.pods.pleg import Pleg
+from knarr.agent.pods.podspec import POD_UID
 from knarr.agent.runtime import Container, ContainerState, Runtime, Sandbox
 
 

@@ -89,7 +89,7 @@ async def test_a_binary_variable_is_named_in_the_status(node) -> None:
 
 
 async def test_a_new_image_does_not_wait_for_the_back_off_of_the_old_one(node, monkeypatch) -> None:
-    monkeypatch.setattr("knarr.agent.images.SHOW_ERROR_SECONDS", HOUR)
+    monkeypatch.setattr("knarr.agent.images.pull.SHOW_ERROR_SECONDS", HOUR)
     node.agent.runtime.pull_image = AsyncMock(side_effect=RuntimeCallError("not found"))
     node.run("p", {"image": "typo"})
     await node.api.until(lambda: waiting(node).get("reason") == "ErrImagePull")
@@ -117,7 +117,7 @@ async def test_a_privileged_ephemeral_container_can_join_an_unprivileged_pod(nod
 
 async def test_containers_get_the_group_of_their_persistent_volume(node, monkeypatch) -> None:
     volume = {"metadata": {"annotations": {"pv.beta.kubernetes.io/gid": "1234"}}, "spec": {}}
-    monkeypatch.setattr("knarr.agent.pod_actions.volume_of", AsyncMock(return_value=volume))
+    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value=volume))
     created = spy(node, "create_container")
     claim = {"name": "v", "persistentVolumeClaim": {"claimName": "d"}}
     node.run("p", {}, volumes=[claim], securityContext={"fsGroup": 7})
@@ -126,7 +126,7 @@ async def test_containers_get_the_group_of_their_persistent_volume(node, monkeyp
 
 
 async def test_a_claim_is_in_use_while_another_pod_runs_with_it(node, monkeypatch) -> None:
-    monkeypatch.setattr("knarr.agent.pod_actions.volume_of", AsyncMock(return_value={"spec": {}}))
+    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value={"spec": {}}))
     for name in ("database", "backup"):
         node.run(name, {}, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": name}}])
         await node.until_ready(name)
@@ -182,7 +182,7 @@ async def test_a_resize_waits_for_the_container_that_it_restarts(node, monkeypat
     node.run("p", {"resources": {"limits": {"cpu": "100m"}}, "resizePolicy": policy})
     await node.until_ready("p")
     stops, check = SlowStops(node), AsyncMock()
-    monkeypatch.setattr("knarr.agent.resizer.Resizer._check_memory", check)
+    monkeypatch.setattr("knarr.agent.pods.resize_actions.Resizer._check_memory", check)
     change(node, lambda spec: spec["containers"][0].update(resources={"limits": {"cpu": "200m"}}))
     await until(lambda: stops.asked)
     stops.done.set()

@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.agent import image_collection, pressure
-from knarr.agent.image_collection import Record
-from knarr.agent.pressure import MEMORY, PIDS, THRESHOLDS, Pressures, Seen, Usage
+from knarr.agent.images import garbage_collection
+from knarr.agent.images.garbage_collection import Record
+from knarr.agent.node import pressure
+from knarr.agent.node.pressure import MEMORY, PIDS, THRESHOLDS, Pressures, Seen, Usage
 from knarr.agent.runtime import Image
 
 MI = 1 << 20
@@ -102,17 +103,17 @@ def test_whom_a_node_under_pressure_still_takes() -> None:
 
 
 def test_images_go_from_the_longest_unused_until_there_is_room() -> None:
-    assert image_collection.to_free(Seen(16, 100)) == 0
-    assert image_collection.to_free(Seen(15, 100)) == 5
+    assert garbage_collection.to_free(Seen(16, 100)) == 0
+    assert garbage_collection.to_free(Seen(15, 100)) == 5
     images = [Image(name, (name,), size=10) for name in ("new", "used", "older", "old", "loaded")]
     images.append(Image("pause", size=10, pinned=True))
     records = {image.id: Record(0.0, 0.0) for image in images}
     records |= {"new": Record(950.0, 0.0), "older": Record(0.0, 5.0), "old": Record(0.0, 6.0)}
-    records = image_collection.recorded(records, images, {"used"}, 1000.0)
+    records = garbage_collection.recorded(records, images, {"used"}, 1000.0)
     assert records["used"].used == 1000.0
 
     def gone(wanted: float) -> list[str]:
-        return [image.id for image in image_collection.chosen(images, records, {"loaded"}, wanted, 1000.0)]
+        return [image.id for image in garbage_collection.chosen(images, records, {"loaded"}, wanted, 1000.0)]
 
     assert gone(1) == ["older"] and gone(11) == ["older", "old"] and gone(1e9) == ["older", "old"]
 

@@ -8,7 +8,7 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.probes import ContainerProbes, Target, run_probe
+from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
 from polling import until
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.registries import Registries
+from knarr.agent.images.registries import Registries
 
 TEXT = """
 a.example:5000: {ca: CA, username: u, password: p}

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.agent.reporter import Reporter, status_patch
+from knarr.agent.pods.status_reporter import Reporter, status_patch
 from polling import until
 
 from tests.cluster.agent.fake_api import _merge
@@ -93,8 +93,8 @@ async def test_what_others_overwrite_is_taken_back_once() -> None:
 
 
 async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.agent.reporter.STEP_SECONDS", 3600)
-    monkeypatch.setattr("knarr.agent.reporter.INTERVAL_SECONDS", 2)
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.STEP_SECONDS", 3600)
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.INTERVAL_SECONDS", 2)
     api = OneObject()
     reporter = Reporter(api, api.pod)  # type: ignore[arg-type]
     task = asyncio.create_task(reporter.run())
@@ -104,7 +104,7 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkey
     reporter.offer(running("True"))
     await until(lambda: api.patches)
     assert len(api.patches) == 1 and api.pod["status"]["phase"] == "Running", "what is waited for goes at once"
-    monkeypatch.setattr("knarr.agent.reporter.STEP_SECONDS", 2)
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.STEP_SECONDS", 2)
     for n in range(5):
         reporter.offer(running("True", message=str(n)))
         await asyncio.sleep(0)

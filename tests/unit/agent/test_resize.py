@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent import resize
-from knarr.agent.admission import Demands
+from knarr.agent.pods import resize
+from knarr.agent.pods.admission import Demands
 from knarr.agent.runtime import Limits
 
 from tests.cluster.agent.node import TestNode
@@ -65,7 +65,7 @@ def test_who_is_restarted_and_how_much_room_there_is_meanwhile() -> None:
 
 
 async def test_hollow_pods_are_resized_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.agent.resizer.RETRY_SECONDS", 0.1)
+    monkeypatch.setattr("knarr.agent.pods.resize_actions.RETRY_SECONDS", 0.1)
     async with TestNode(tmp_path, "hollow") as node:
         assert node.agent is not None
         cpus = node.agent.node.machine.cpus

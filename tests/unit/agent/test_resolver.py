@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent import resolver
-from knarr.agent.podspec import NodeFacts, dns, hosts_file
+from knarr.agent.host import resolv_conf
+from knarr.agent.pods.podspec import NodeFacts, dns, hosts_file
 
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch .\n"
 
@@ -25,14 +25,14 @@ def test_the_stub_of_systemd_resolved_is_replaced_by_its_servers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     host, upstreams, chosen = tmp_path / "host", tmp_path / "upstreams", tmp_path / "chosen"
-    monkeypatch.setattr(resolver, "HOST", host)
-    monkeypatch.setattr(resolver, "RESOLVED_UPSTREAMS", upstreams)
+    monkeypatch.setattr(resolv_conf, "HOST", host)
+    monkeypatch.setattr(resolv_conf, "RESOLVED_UPSTREAMS", upstreams)
     host.write_text(STUB)
     chosen.write_text(STUB)
-    assert resolver.read_resolv_conf(host) == STUB
+    assert resolv_conf.read_resolv_conf(host) == STUB
     upstreams.write_text("nameserver 192.0.2.1\n")
-    assert resolver.read_resolv_conf(host) == "nameserver 192.0.2.1\n"
-    assert resolver.read_resolv_conf(chosen) == STUB
+    assert resolv_conf.read_resolv_conf(host) == "nameserver 192.0.2.1\n"
+    assert resolv_conf.read_resolv_conf(chosen) == STUB
 
 
 @pytest.mark.parametrize("text", [STUB, "nameserver ::1\nnameserver fe80::1%eth0\n", ""])

@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from typing import Any
 
-from knarr.agent.access import Access
-from knarr.agent.serve import Bridge
-from knarr.agent.server import Chunks, Upgrade, Whole
+from knarr.agent.server.access import Access
+from knarr.agent.server.dispatch import Bridge
+from knarr.agent.server.handlers import Chunks, Upgrade, Whole
 
 
 class Call:

@@ -9,9 +9,9 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.podspec import NodeFacts
+from knarr.agent.pods.podspec import NodeFacts
 from knarr.agent.runtime import Container, ContainerState
-from knarr.agent.server import Chunks, Handlers, Whole
+from knarr.agent.server.handlers import Chunks, Handlers, Whole
 
 RUNNING = {"running": {}}
 EXITED = ContainerState.EXITED

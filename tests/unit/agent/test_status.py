@@ -3,9 +3,9 @@
 from dataclasses import replace
 
 import pytest
-from knarr.agent import step as steps
-from knarr.agent.observed import Failure, Observed, Rejection
-from knarr.agent.status import Host, pod_status
+from knarr.agent.pods import step as steps
+from knarr.agent.pods.observed import Failure, Observed, Rejection
+from knarr.agent.pods.status import Host, pod_status
 
 from .test_step import EXITED, NOW, box, init, pod, ran, seen
 

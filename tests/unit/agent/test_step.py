@@ -9,11 +9,11 @@ from typing import Any
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.agent import step as steps
-from knarr.agent.observed import CrashBackoff, Failure, Observed, ProbeState, Rejection
-from knarr.agent.podspec import CONTAINER_HASH, RESTART_COUNT, container_hash
+from knarr.agent.pods import step as steps
+from knarr.agent.pods.observed import CrashBackoff, Failure, Observed, ProbeState, Rejection
+from knarr.agent.pods.podspec import CONTAINER_HASH, RESTART_COUNT, container_hash
+from knarr.agent.pods.status import Host, pod_status
 from knarr.agent.runtime import Container, ContainerState, Sandbox
-from knarr.agent.status import Host, pod_status
 
 NOW = 1_000_000.0
 IMAGE = "i:1"

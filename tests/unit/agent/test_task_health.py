@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.node import describe_failures
+from knarr.agent.node.status import describe_failures
 from knarr.agent.runtime import Image, RuntimeCallError
 from knarr.kits.tasks import TaskFailure
 
@@ -19,9 +19,9 @@ from tests.cluster.agent.node import TestNode
 async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[TestNode]:
     monkeypatch.setattr("knarr.kits.tasks.RESTART_SECONDS_FIRST", 0.02)
     monkeypatch.setattr("knarr.kits.tasks.RECOVERY_SECONDS", 0.1)
-    monkeypatch.setattr("knarr.agent.node.STATUS_PERIOD_SECONDS", 0.05)
-    monkeypatch.setattr("knarr.agent.pleg.LIST_SECONDS", 0.02)
-    monkeypatch.setattr("knarr.agent.pleg.LIST_SECONDS_WITHOUT_EVENTS", 0.02)
+    monkeypatch.setattr("knarr.agent.node.status.STATUS_PERIOD_SECONDS", 0.05)
+    monkeypatch.setattr("knarr.agent.pods.pleg.LIST_SECONDS", 0.02)
+    monkeypatch.setattr("knarr.agent.pods.pleg.LIST_SECONDS_WITHOUT_EVENTS", 0.02)
     async with TestNode(tmp_path, "hollow") as made:
         yield made
 
@@ -31,7 +31,7 @@ def broken(*_: object) -> None:
 
 
 @pytest.mark.parametrize(
-    ("function", "task"), [("pleg.Pleg.relist", "container-list"), ("node.measure", "node-status")]
+    ("function", "task"), [("pods.pleg.Pleg.relist", "container-list"), ("node.status.measure", "node-status")]
 )
 async def test_the_node_is_not_ready_while_a_critical_task_fails(node: TestNode, function: str, task: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -44,10 +44,10 @@ async def test_the_node_is_not_ready_while_a_critical_task_fails(node: TestNode,
     ("function", "task"),
     [
         ("agent.admit", "pod/default/p/admission"),
-        ("step.step", "pod/default/p"),
-        ("containers.ContainerStarter.start", "pod/default/p"),
+        ("pods.step.step", "pod/default/p"),
+        ("pods.container_start.ContainerStarter.start", "pod/default/p"),
         ("volumes.PodVolumes.setup", "pod/default/p"),
-        ("reporter.Reporter._patch", "pod/default/p/status"),
+        ("pods.status_reporter.Reporter._patch", "pod/default/p/status"),
     ],
 )
 async def test_a_failing_pod_is_named_and_retried_on_a_ready_node(node: TestNode, function: str, task: str) -> None:
@@ -72,7 +72,7 @@ async def test_a_kill_that_raised_is_repeated(node: TestNode) -> None:
 
 
 async def test_a_pod_says_which_object_it_waits_for(node: TestNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.agent.objects.SYNC_SECONDS", 0.05)
+    monkeypatch.setattr("knarr.agent.pods.referenced_objects.SYNC_SECONDS", 0.05)
     monkeypatch.setattr("knarr.client.informer.Informer._list", broken)
     node.run("p", {"envFrom": [{"secretRef": {"name": "s"}}]})
     await node.api.until(lambda: any('could not read Secret "s"' in event[2] for event in node.api.events("p")))
@@ -91,7 +91,7 @@ async def test_an_image_that_cannot_be_removed_does_not_stop_eviction(
         assert node.agent is not None
         node.run("p", {})
         await node.until_ready("p")
-        monkeypatch.setattr("knarr.agent.image_collection.chosen", lambda *_: [Image("held")])
+        monkeypatch.setattr("knarr.agent.images.garbage_collection.chosen", lambda *_: [Image("held")])
         monkeypatch.setattr(node.agent.runtime, "remove_image", AsyncMock(side_effect=RuntimeCallError("in use")))
         await node.agent.keeper.look()
         await node.api.until(lambda: node.status("p").get("reason") == "Evicted")

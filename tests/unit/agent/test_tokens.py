@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent.env import Sources
-from knarr.agent.objects import Tokens
+from knarr.agent.pods.env import Sources
+from knarr.agent.pods.referenced_objects import Tokens
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError
 from knarr.client import ApiError
 from polling import until

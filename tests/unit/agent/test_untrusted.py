@@ -13,16 +13,17 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent import cgroups, containers
-from knarr.agent.actions import Outcome, grpc_health, http_get, tcp_connect
-from knarr.agent.env import ConfigError, Sources, environment, expand, expand_all
-from knarr.agent.observed import Observed
-from knarr.agent.podspec import TERMINATION_PATH, NodeFacts, dns, hosts_file, hosts_path, termination_file
+from knarr.agent.host import cgroups
+from knarr.agent.pods import container_start
+from knarr.agent.pods.env import ConfigError, Sources, environment, expand, expand_all
+from knarr.agent.pods.observed import Observed
+from knarr.agent.pods.podspec import TERMINATION_PATH, NodeFacts, dns, hosts_file, hosts_path, termination_file
+from knarr.agent.pods.probe_requests import Outcome, grpc_health, http_get, tcp_connect
+from knarr.agent.pods.security import check_non_root
+from knarr.agent.pods.shared import Shared
+from knarr.agent.pods.status import Host, pod_status
 from knarr.agent.runtime import Container, ContainerState, Image
 from knarr.agent.runtime.docker import convert, runtime, streams
-from knarr.agent.security import check_non_root
-from knarr.agent.shared import Shared
-from knarr.agent.status import Host, pod_status
 
 from tests.cluster.agent.fake_api import FakeApi
 from tests.cluster.agent.node import TestNode
@@ -50,7 +51,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
     """restart: the container ends while no agent runs."""
     loop_thread = threading.current_thread()
     monkeypatch.setattr(
-        "knarr.agent.pod_actions.read_termination",
+        "knarr.agent.pods.actions.read_termination",
         lambda *_: "on the loop" if threading.current_thread() is loop_thread else "last words",
     )
     monkeypatch.setattr("knarr.agent.agent.Shared", lambda **parts: Shared(**parts | {"mounts": True}))
@@ -77,7 +78,7 @@ def test_a_termination_file_that_is_no_regular_file_has_no_message(tmp_path: Pat
     file.parent.mkdir(parents=True)
     (tmp_path / "secret").write_text("secret")
     os.mkfifo(file) if kind == "fifo" else file.symlink_to(tmp_path / "secret")
-    assert containers.read_termination(facts(tmp_path), pod(), ended()) == ""
+    assert container_start.read_termination(facts(tmp_path), pod(), ended()) == ""
 
 
 def test_the_containers_of_a_pod_share_12_kib_of_termination_messages() -> None:

@@ -19,8 +19,8 @@ from unittest.mock import AsyncMock
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.agent.env import ConfigError, Sources
-from knarr.agent.objects import volume_of
+from knarr.agent.pods.env import ConfigError, Sources
+from knarr.agent.pods.referenced_objects import volume_of
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import Budget, File
@@ -146,7 +146,7 @@ def test_fs_group_owns_and_may_read(tmp_path: Path) -> None:
 
 def test_an_empty_dir_in_memory_keeps_the_mode_of_a_tmpfs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Sticky, so that users of a volume cannot delete each other's files. subPaths inherit it."""
-    monkeypatch.setattr("knarr.agent.mounts.mount", lambda *_, **__: None)
+    monkeypatch.setattr("knarr.agent.host.mounts.mount", lambda *_, **__: None)
     made = context(
         tmp_path, SOURCES, {"name": "e", "emptyDir": {"medium": "Memory"}}, securityContext={"fsGroup": os.getgid()}
     )
@@ -168,7 +168,7 @@ def test_what_belongs_in_memory_is_mounted_by_the_next_try(
         if len(mounted) == 1:
             raise OSError("no space left on device")
 
-    monkeypatch.setattr("knarr.agent.mounts.mount", mount)
+    monkeypatch.setattr("knarr.agent.host.mounts.mount", mount)
     volumes = PodVolumes(dataclasses.replace(context(tmp_path, SOURCES, {"name": "v", **volume}), mounts=True))
     assert asyncio.run(volumes.setup()) == {"v": "no space left on device"}
     assert asyncio.run(volumes.setup()) == {}
@@ -265,9 +265,9 @@ def test_a_subpath_is_bound_anew_when_it_leads_elsewhere(tmp_path: Path, monkeyp
         path.unlink()
         path.touch()
 
-    monkeypatch.setattr("knarr.agent.mounts.mount", mount)
-    monkeypatch.setattr("knarr.agent.mounts.mount_points", lambda path: [str(path)] if str(path) in bound else [])
-    monkeypatch.setattr("knarr.agent.mounts.unmount_below", unmount_below)
+    monkeypatch.setattr("knarr.agent.host.mounts.mount", mount)
+    monkeypatch.setattr("knarr.agent.host.mounts.mount_points", lambda path: [str(path)] if str(path) in bound else [])
+    monkeypatch.setattr("knarr.agent.host.mounts.unmount_below", unmount_below)
     volume = tmp_path / "v"
     volume.mkdir()
     for text in (b"old", b"new"):
@@ -359,7 +359,7 @@ def test_secrets_are_not_swapped_where_the_kernel_allows(
             raise OSError(errno.EINVAL, "Invalid argument")
         mounted.append(data)
 
-    monkeypatch.setattr("knarr.agent.mounts.mount", mount)
+    monkeypatch.setattr("knarr.agent.host.mounts.mount", mount)
     setup(dataclasses.replace(context(tmp_path, SOURCES, {"name": "v", "secret": {"secretName": "s"}}), mounts=True))
     assert mounted == [options]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.agent.pressure import THRESHOLDS
+from knarr.agent.node.pressure import THRESHOLDS
 from knarr.cluster import address, config_file, join, lifecycle, log_config, masters, node_netns, node_settings, startup
 from knarr.cluster.config import Config, load, resolved, settle
 from knarr.cluster.prepare import forget_previous_address

@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 import pytest
-from knarr.agent import mounts
+from knarr.agent.host import mounts
 from knarr.cluster.config import Config, Paths, load
 from knarr.cluster.lifecycle import delete_data
 from knarr.cluster.prepare import make_data_dir

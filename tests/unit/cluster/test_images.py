@@ -12,8 +12,8 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.agent.image_transfers import ANNOTATION, Transfer
-from knarr.agent.loaded import Entry
+from knarr.agent.images.sync import Entry
+from knarr.agent.images.sync_status import ANNOTATION, Transfer
 from knarr.cluster import builders, images
 from knarr.cluster.refusal import Refusal
 from knarr.kits.deadline import Deadline

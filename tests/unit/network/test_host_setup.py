@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from knarr.agent import cni
+from knarr.agent.host import cni
 from knarr.kits.tasks import TaskHealth, supervise
 from knarr.network import kernel, reconcile
 from knarr.network.dns import nameservers

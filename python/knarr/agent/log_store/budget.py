@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ..pressure import Seen, needed
+from ..node.pressure import Seen, needed
 
 _SIGNALS = ("nodefs.available", "imagefs.available")
 MARGIN_BYTES_MAX = 1 << 30

@@ -18,8 +18,8 @@ from knarr.kits import tree
 from knarr.kits.tasks import report_failure, report_healthy, supervise
 
 from ..config import AgentConfig
-from ..podspec import log_dir_name
-from ..pressure import THRESHOLDS, Seen
+from ..node.pressure import THRESHOLDS, Seen
+from ..pods.podspec import log_dir_name
 from ..runtime import Container, ContainerState
 from .budget import budget
 from .sources import LogSource, container_source

@@ -18,7 +18,6 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from knarr._core import LogExport, LogStore
-from knarr.agent.figures import escape_label
 from knarr.agent.log_store.shipping_transports import (
     DeliveryError,
     ForwardTransport,
@@ -26,6 +25,7 @@ from knarr.agent.log_store.shipping_transports import (
     RejectedError,
     Transport,
 )
+from knarr.agent.server.metrics import escape_label
 from knarr.kits.log_credentials import CredentialsError
 from knarr.kits.log_settings import LogEndpoint, LogSettings
 from knarr.kits.paths import make_directory, short_id, write_atomic

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from ..podspec import every_container
+from ..pods.podspec import every_container
 
 _SCHEDULED_JOB = re.compile(r"(.+)-([0-9]{8,9})")
 _LATE_MINUTES_MAX = 366 * 24 * 60

@@ -1,6 +1,6 @@
 """The interface between the agent and a container runtime: values and one protocol.
 
-Knows sandboxes, containers, images and their states. Does not know pod specs, the API or policy: `knarr.agent.step`
+Knows sandboxes, containers, images and their states. Does not know pod specs, the API or policy: `pods/step.py`
 decides what to start and when. Implementations: `cri` (any CRI endpoint), `docker`, and `hollow` (simulates
 containers). All of them must pass `tests/suites/test_runtime.py`.
 

@@ -16,7 +16,7 @@ from typing import Any
 from knarr.containerd.api import events_pb2, task_events_pb2
 from knarr.kits.grpc import Service, unix_channel
 
-from .. import netns
+from ..host import netns
 from . import (
     CgroupDriver,
     Container,

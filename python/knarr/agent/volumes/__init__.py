@@ -14,10 +14,10 @@ from typing import Any
 
 from knarr.kits.tree import disk_usage, remove
 
-from .. import mounts
-from ..env import ConfigError, Sources
-from ..podspec import every_container
-from ..podspec import subpath as wanted_subpath
+from ..host import mounts
+from ..pods.env import ConfigError, Sources
+from ..pods.podspec import every_container
+from ..pods.podspec import subpath as wanted_subpath
 from ..runtime import Mount
 from . import nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError

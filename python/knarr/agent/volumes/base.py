@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Protocol
 
 from knarr._released import earlier_order
 
-from ..env import Sources
+from ..pods.env import Sources
 
 
 class VolumeError(Exception):

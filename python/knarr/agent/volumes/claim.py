@@ -14,7 +14,7 @@ from typing import Any
 
 from knarr.kits import tree
 
-from ..security import UID_MAX
+from ..pods.security import UID_MAX
 from .base import Budget, Context, VolumeError
 from .host_path import HostPath
 from .ownership import is_owned, own

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from itertools import chain
 from typing import Any
 
-from ..env import Sources, decode
+from ..pods.env import Sources, decode
 from .base import Budget, File, VolumeError, mode_of
 
 

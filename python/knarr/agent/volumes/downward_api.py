@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..env import ConfigError, Sources, field_value, resource_value
+from ..pods.env import ConfigError, Sources, field_value, resource_value
 from .base import Budget, File, VolumeError, mode_of
 
 

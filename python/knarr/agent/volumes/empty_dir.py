@@ -9,8 +9,8 @@ from typing import Any
 
 from knarr.kits.quantity import amount, quantity, whole
 
-from .. import mounts
-from ..resources import pod_limits
+from ..host import mounts
+from ..pods.resources import pod_limits
 from .base import Budget, Context, VolumeError
 from .ownership import own
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from .. import mounts
+from ..host import mounts
 from . import atomic, config_map, downward_api, nested, projected, secret
 from .base import Budget, Context, File
 from .ownership import own

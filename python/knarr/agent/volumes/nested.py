@@ -13,7 +13,7 @@ from typing import Any
 
 from knarr.kits import tree
 
-from ..podspec import every_container
+from ..pods.podspec import every_container
 from ..runtime import Mount
 from . import subpath
 from .atomic import DIRECTORY_MODE, MOUNT_POINT_MODE

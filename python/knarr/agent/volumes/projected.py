@@ -9,7 +9,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
-from ..podspec import every_container
+from ..pods.podspec import every_container
 from . import config_map, downward_api, secret
 from .base import Budget, Context, File, VolumeError
 

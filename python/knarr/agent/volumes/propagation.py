@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from .. import mounts
-from ..podspec import every_container
+from ..host import mounts
+from ..pods.podspec import every_container
 
 
 def is_requested(pod: Mapping[str, Any], volume: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ..env import Sources
+from ..pods.env import Sources
 from .base import Budget, File, VolumeError
 from .config_map import choose
 

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 
 from knarr.kits import tree
 
-from .. import mounts
+from ..host import mounts
 from .base import VolumeError
 
 STEPS_MAX = 512

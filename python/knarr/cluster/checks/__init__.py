@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Callable, Iterable
 
 from knarr.agent import AgentError
-from knarr.agent.requirements import require_root
+from knarr.agent.host.requirements import require_root
 from knarr.cluster.checks import kernel, network, ports
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, warning

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 
 from knarr.agent import AgentConfig, AgentError
-from knarr.agent.paths import cni_bin_dir
-from knarr.agent.requirements import OWN_RUNTIME_PROGRAMS, require_cri, require_docker, require_program
+from knarr.agent.host.paths import cni_bin_dir
+from knarr.agent.host.requirements import OWN_RUNTIME_PROGRAMS, require_cri, require_docker, require_program
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, fatal, ok, warning
 from knarr.cluster.config import Config

@@ -81,7 +81,7 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     """
 
     async def images(companion: Companion) -> None:
-        from knarr.agent.loaded import keep
+        from knarr.agent.images.sync import keep
         from knarr.client import HttpClient, load_kubeconfig
 
         async with HttpClient(load_kubeconfig(proxy_kubeconfig)) as client:

@@ -1,0 +1,332 @@
+"""A containerd that knarr runs itself: its configuration, process and supervision.
+
+All of its files are in `data_dir/agent/containerd` (root, state, opt, sockets), so it does not affect the machine's
+own containerd. The only exception is fixed by containerd: its shims create sockets in /run/containerd/s, with names
+that are hashes of this containerd's address.
+
+The process survives a crash of the agent. The next agent finds it by its command line and adopts it. Containers run
+in shims, so they survive containerd itself. Its state is cleared at the first start after a reboot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from pathlib import Path
+
+from knarr.containerd import Client, Error
+from knarr.containerd.archive import processors
+from knarr.kits.oci import Archive, add_file
+from knarr.kits.paths import socket_dir, write_atomic
+from knarr.kits.process import Process, boot_id, running
+from knarr.kits.tasks import report_healthy, supervise
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from ..host.mounts import mount_points
+from ..host.paths import cni_bin_dir
+from ..runtime import RuntimeCallError
+from ..runtime.cri import CALL_SECONDS, CriRuntime
+from ..runtime.disk import flush_images
+from .cri_wait import wait_for_cri
+
+STOP_SECONDS = 10.0
+NAMESPACE = "k8s.io"
+SHIM_SOCKETS = Path("/run/containerd/s")
+CAP_SYS_RESOURCE = 24
+OVERLAYFS_TYPE = "overlay"
+SYSTEMD_RUNNING = Path("/run/systemd/system")
+DISABLED_PLUGINS = (
+    "io.containerd.internal.v1.tracing",
+    "io.containerd.tracing.processor.v1.otlp",
+    "io.containerd.snapshotter.v1.btrfs",
+    "io.containerd.snapshotter.v1.zfs",
+    "io.containerd.snapshotter.v1.devmapper",
+    "io.containerd.snapshotter.v1.aufs",
+)
+
+
+class Containerd:
+    """The paths and the process of the containerd in a data directory."""
+
+    def __init__(self, config: AgentConfig, binary: str = "containerd") -> None:
+        self._config = config
+        self._binary = binary
+        self.dir = config.data_dir / "agent" / "containerd"
+        self.run_dir = socket_dir(self.dir, "containerd.sock.ttrpc", Path("/run"))
+        self.socket = self.run_dir / "containerd.sock"
+        self.config_file = self.dir / "config.toml"
+        self.cni_conf_dir = config.data_dir / "agent" / "cni" / "net.d"
+        self._pid_file = self.dir / "containerd.pid"
+        self._process: Process | None = None
+        self._stopping = False
+        self._systemd_cgroup: bool | None = None
+
+    @property
+    def endpoint(self) -> str:
+        return f"unix://{self.socket}"
+
+    async def start(self) -> None:
+        """Adopt the running one, or start one and wait until its CRI responds. Raises AgentError."""
+        self._process = self.running()
+        if self._systemd_cgroup is None:  # once: the agent asks for the driver only when it starts
+            await asyncio.to_thread(self._prepare)
+        if self._process is None:
+            self._spawn()
+        else:
+            self._note(self._process)
+        try:
+            await self._answering()
+            await self._sandbox_image()
+        except AgentError:
+            if self._process is not None:
+                await self._process.stop(STOP_SECONDS)
+            self._process = None
+            raise
+
+    async def supervise(self) -> None:
+        """Restart it whenever it ends; returns after `stop`."""
+        # Not critical: a quick restart harms no pod, and the node is not Ready while its runtime stays down.
+        await supervise("containerd", self._run, critical=False)
+
+    async def _run(self) -> None:
+        if self._stopping:
+            return
+        if self._process is None:
+            await self.start()
+            report_healthy()
+        if self._process is not None:
+            await self._process.ended()
+        self._process = None
+        if not self._stopping:
+            raise AgentError(f"containerd ended; {self._last_words()}")
+
+    async def stop(self) -> None:
+        """Stop the process; shims and containers keep running."""
+        self._stopping = True
+        process = self._process if self._process is not None and self._process.alive() else self.running()
+        if process is not None:
+            await process.stop(STOP_SECONDS)
+        self._process = None
+        for path in (self._pid_file, self.socket, Path(f"{self.socket}.ttrpc")):
+            path.unlink(missing_ok=True)
+
+    def end_shims(self) -> None:
+        """Kill shims of this containerd that it does not know, because it ended while it was starting them, or its data
+        was deleted. Blocks."""
+        for shim, sandbox in self._shims():
+            shim.signal(signal.SIGKILL)
+            self.remove_shim_socket(sandbox)
+
+    def _shims(self) -> list[tuple[Process, str]]:
+        """The running shims of this containerd, each with the id of its sandbox."""
+        found = []
+        for process in running(b"-address", os.fsencode(self.socket)):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended
+                program, *arguments = Path(f"/proc/{process.pid}/cmdline").read_bytes().split(b"\0")
+                if os.path.basename(program).startswith(b"containerd-shim"):
+                    found.append((process, os.fsdecode(arguments[arguments.index(b"-id") + 1])))
+        return found
+
+    def _prepare(self) -> None:
+        """Choose the cgroup driver, and clear up after a reboot. Running pods keep their driver and their state."""
+        in_use = self._process is not None or bool(self._shims() or mount_points(self.dir / "state"))
+        if in_use:
+            self._systemd_cgroup = "SystemdCgroup = true" in _read(self.config_file)
+        else:
+            self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
+        record = self.dir / "boot-id"
+        if _read(record) != boot_id():
+            if not in_use:
+                self._clear_state()
+            self.dir.mkdir(parents=True, exist_ok=True)
+            write_atomic(record, boot_id().encode())
+
+    def _clear_state(self) -> None:
+        """Remove what containerd and runc expect a reboot to remove: it names processes that no longer exist."""
+        for directory in (self.dir / "state", self.dir / "runc"):
+            if directory.exists():
+                shutil.rmtree(directory)
+
+    def remove_shim_socket(self, sandbox: str) -> None:
+        """Remove the socket of a killed shim. Source: containerd's runtime/v2/shim, SocketAddress."""
+        name = hashlib.sha256(f"{self.socket}/{NAMESPACE}/{sandbox}".encode()).hexdigest()
+        (SHIM_SOCKETS / name).unlink(missing_ok=True)
+
+    def running(self) -> Process | None:
+        """The running containerd of this data directory, whoever started it. It is found by its command line, because
+        its starter may have been killed before it wrote the pid file."""
+        found = running(b"--config", os.fsencode(self.config_file))
+        return found[0] if found else None
+
+    def _note(self, process: Process) -> None:
+        write_atomic(self._pid_file, f"{process.pid} {process.started}\n".encode())
+
+    def _spawn(self) -> None:
+        binary = shutil.which(self._binary)
+        if binary is None:
+            raise AgentError("containerd is not installed", "apt-get install containerd runc, or use --cri ENDPOINT")
+        if shutil.which("runc") is None:
+            raise AgentError("runc is not installed", "apt-get install runc")
+        for folder in (self.dir, self.cni_conf_dir):
+            folder.mkdir(parents=True, exist_ok=True)
+        self.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        self.socket.unlink(missing_ok=True)
+        write_atomic(self.config_file, self.render().encode())
+        with open(self.dir / "containerd.log", "ab") as output:
+            child = subprocess.Popen(
+                [binary, "--config", str(self.config_file)],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                cwd="/",
+                # It would report its own start and stop to systemd as those of knarr's unit.
+                env={name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"},
+                start_new_session=True,
+                # The root folder of a container is created with this umask. With a stricter one, only root could enter
+                # it.
+                umask=0o022,
+            )
+        # The Popen object is not kept: `Process` reaps the process, and it may outlive this program.
+        child.returncode = 0
+        self._process = Process.of(child.pid)
+        if self._process is None:
+            raise AgentError(f"containerd ended immediately; see {self.dir / 'containerd.log'}")
+        self._note(self._process)
+
+    async def _answering(self) -> None:
+        try:
+            await wait_for_cri(self.endpoint, self._process)
+        except AgentError as error:
+            raise AgentError(error.message, self._last_words()) from None
+
+    async def _sandbox_image(self) -> None:
+        """Make sure that the sandbox image exists; no registry has knarr's own. Raises AgentError."""
+        runtime = CriRuntime(self.endpoint)
+        try:
+            found = await runtime.image(self._config.sandbox_image)
+        except RuntimeCallError as error:
+            raise AgentError(f"containerd could not list its images: {error}", self._last_words()) from None
+        finally:
+            await runtime.close()
+        if found is None:
+            with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
+                archive = Path(scratch) / "pause.tar"
+                pause_archive(self._config.sandbox_image).write(archive)
+                try:
+                    await asyncio.wait_for(load_images(self.endpoint, archive, snapshotter(self.dir)), CALL_SECONDS)
+                except TimeoutError:
+                    raise AgentError("containerd did not load the sandbox image in time", self._last_words()) from None
+            await asyncio.to_thread(flush_images, str(self.dir / "root"))
+
+    def _last_words(self) -> str:
+        lines = _read(self.dir / "containerd.log").splitlines()
+        worst = [
+            line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")
+        ]
+        return f"its log is {self.dir / 'containerd.log'}" + (f", which ends with: {worst[-1]}" if worst else "")
+
+    def render(self) -> str:
+        """config.toml, version 2, which containerd 1.5 to 2.x read."""
+        q, unpacker = json.dumps, snapshotter(self.dir)
+        root, state = str(self.dir / "root"), str(self.dir / "state")
+        cri = 'plugins."io.containerd.grpc.v1.cri"'
+        lines = [
+            "version = 2",
+            f"root = {q(root)}",
+            f"state = {q(state)}",
+            f"disabled_plugins = {q(DISABLED_PLUGINS)}",
+            # At its start, containerd kills the containers of a shim that responds late. The defaults are 2 to 5 s.
+            "[timeouts]",
+            *(f'  "io.containerd.timeout.{name}" = "20s"' for name in ("shim.load", "shim.cleanup", "task.state")),
+            "[grpc]",
+            f"  address = {q(str(self.socket))}",
+            "[ttrpc]",
+            f"  address = {q(str(self.socket) + '.ttrpc')}",
+            '[plugins."io.containerd.internal.v1.opt"]',
+            f"  path = {q(str(self.dir / 'opt'))}",
+            # NRI is on by default since 2.0, and would take /run/nri/nri.sock from the machine's containerd.
+            '[plugins."io.containerd.nri.v1.nri"]',
+            "  disable = true",
+            f"[{cri}]",
+            f"  sandbox_image = {q(self._config.sandbox_image)}",
+            f"  restrict_oom_score_adj = {q(not has_capability(CAP_SYS_RESOURCE))}",
+            '  stream_server_address = "127.0.0.1"',
+            '  stream_server_port = "0"',
+            f"[{cri}.cni]",
+            f"  bin_dir = {q(cni_bin_dir(self._config.cni_bin_dirs))}",
+            f"  conf_dir = {q(str(self.cni_conf_dir))}",
+            f"[{cri}.registry]",
+            f"  config_path = {q(str(self.dir / 'certs.d'))}",
+            f"[{cri}.containerd]",
+            f"  snapshotter = {q(unpacker)}",
+            '  default_runtime_name = "runc"',
+            f"[{cri}.containerd.runtimes.runc]",
+            '  runtime_type = "io.containerd.runc.v2"',
+            f"[{cri}.containerd.runtimes.runc.options]",
+            f"  SystemdCgroup = {q(bool(self._systemd_cgroup))}",
+            f"  Root = {q(str(self.dir / 'runc'))}",
+        ]
+        if unpacker != "overlayfs":  # since 2.1 the transfer service pulls, and by default it knows only overlayfs
+            lines += [
+                '[[plugins."io.containerd.transfer.v1.local".unpack_config]]',
+                f'  platform = "linux/{processors()[0]}"',
+                f"  snapshotter = {q(unpacker)}",
+            ]
+        return "\n".join(lines) + "\n"
+
+
+def _read(path: Path) -> str:
+    return path.read_text(errors="replace") if path.exists() else ""
+
+
+def has_capability(number: int) -> bool:
+    """Whether this process has the capability (effective set)."""
+    for line in Path("/proc/self/status").read_text().splitlines():
+        if line.startswith("CapEff:"):
+            return bool(int(line.split()[1], 16) >> number & 1)
+    return False
+
+
+def snapshotter(folder: Path) -> str:
+    """overlayfs, unless the directory itself is on an overlayfs (a data directory inside a container); then plain
+    copies."""
+    best = ("", "")
+    target = str(folder.resolve())
+    for line in Path("/proc/self/mounts").read_text().splitlines():
+        _, point, kind, *_ = line.split()
+        inside = point == "/" or target == point or target.startswith(point + "/")
+        if inside and len(point) >= len(best[0]):
+            best = (point, kind)
+    return "native" if best[1] == OVERLAYFS_TYPE else "overlayfs"
+
+
+def pause_archive(name: str) -> Archive:
+    """The image of a sandbox. It contains only the pause program, which is part of the core."""
+    from knarr._core import PAUSE
+
+    archive = Archive()
+    layer = archive.layer(lambda tar: add_file(tar, "pause", PAUSE))
+    archive.image(name, [layer], Entrypoint=["/pause"], User="65535:65535")
+    return archive
+
+
+def import_images(endpoint: str, archive: Path) -> None:
+    """Load an image archive into the runtime's Kubernetes namespace. Blocks. Raises AgentError."""
+    asyncio.run(load_images(endpoint, archive))
+
+
+async def load_images(endpoint: str, archive: Path, unpacker: str = "overlayfs") -> None:
+    """The same in an event loop. unpacker: the snapshotter. Raises AgentError."""
+    async with Client(endpoint, NAMESPACE, unpacker) as client:
+        try:
+            await client.load(archive)
+        except Error as error:
+            raise AgentError(f"cannot import {archive}: {error}") from None

@@ -1,0 +1,41 @@
+"""Waits for a CRI runtime that is starting."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from knarr.kits.deadline import Deadline
+from knarr.kits.process import Process
+
+from ..errors import AgentError
+from ..runtime import RuntimeCallError
+from ..runtime.cri import CriRuntime
+
+STALL_SECONDS = 180.0
+"""How long a starting runtime may show no progress."""
+
+
+async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
+    """Return once the runtime responds. Raises AgentError with the last error.
+
+    process: the runtime's, if known. The wait ends when it does, and is extended while it is busy.
+    """
+    runtime, began = CriRuntime(endpoint), time.monotonic()
+    deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
+    try:
+        while True:
+            try:
+                await runtime.info()
+                return
+            except RuntimeCallError as error:
+                if "Unimplemented" in str(error):
+                    hint = 'for containerd, remove "cri" from disabled_plugins in its config.toml, and restart it'
+                    raise AgentError(f"the runtime on {endpoint} does not serve CRI v1: {error}", hint) from None
+                if deadline.expired() or (process is not None and not process.alive()):
+                    message = f"the runtime on {endpoint} does not respond: {error}"
+                    raise AgentError(message, "start it, or see its log") from None
+            # Ask less often as time passes: a slow host needs its processor for the runtime.
+            await asyncio.sleep(min(0.02 + (time.monotonic() - began) / 50, 1.0))
+    finally:
+        await runtime.close()

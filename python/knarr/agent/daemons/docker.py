@@ -1,0 +1,110 @@
+"""The Docker Engine of this machine as a node's runtime. The Engine is not knarr's: it is neither started, stopped nor
+configured."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+from pathlib import Path
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from ..host.paths import cni_bin_dir
+from ..images.registries import Registries
+from ..images.store import DockerStore
+from ..pods.podspec import AGENT
+from ..runtime import RuntimeCallError
+from ..runtime.docker.convert import KIND, Machine
+from ..runtime.docker.engine import SOCKET, Engine
+from ..runtime.docker.plugins import Plugins
+from ..runtime.docker.runtime import DockerRuntime
+from .containerd import CAP_SYS_RESOURCE, has_capability, pause_archive
+
+START_SECONDS = 30.0
+"""How long an Engine may take to open its socket."""
+BOOT_SECONDS = 300.0
+"""The same when the agent starts: at boot, it may be there long before the Engine."""
+LOOK_SECONDS = 0.2
+
+
+def runtime_of(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
+    """The runtime, without asking whether the Engine is there. Raises AgentError if the CNI plugins are missing."""
+    folder = config.data_dir / "agent" / "docker"
+    plugins = Plugins(cni_bin_dir(config.cni_bin_dirs), config.cni_dir / "net.d", config.cni_dir / "results")
+    return DockerRuntime(
+        Engine(config.docker_endpoint),
+        plugins,
+        config.sandbox_image,
+        folder,
+        (registries or Registries.of(config)).mirrors,
+        Machine(oom_score_least(), config.log_max_bytes, config.log_max_files),
+    )
+
+
+def oom_score_least() -> int:
+    """The lowest score that may be given to a process here: without the capability, one's own."""
+    return -1000 if has_capability(CAP_SYS_RESOURCE) else int(Path("/proc/self/oom_score_adj").read_text())
+
+
+async def start(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
+    """Wait for the Engine, and give it the image of sandboxes. Raises AgentError."""
+    runtime = runtime_of(config, registries)
+    try:
+        await answering(config.docker_endpoint, BOOT_SECONDS)
+        if await runtime.image(config.sandbox_image) is None:
+            store = DockerStore(Engine(config.docker_endpoint))
+            try:
+                with tempfile.TemporaryDirectory(prefix="knarr-pause-") as scratch:
+                    archive = Path(scratch) / "pause.tar"
+                    pause_archive(config.sandbox_image).write(archive)
+                    await store.load(archive)
+            finally:
+                await store.close()
+    except RuntimeCallError as error:
+        await runtime.close()
+        raise AgentError(str(error), "see `docker info`") from None
+    except AgentError:
+        await runtime.close()
+        raise
+    return runtime
+
+
+def remove_lost(instance: str) -> None:
+    """Remove the containers of a node whose data was deleted, if there is a Docker here. Blocks. Raises
+    RuntimeCallError."""
+    if Path(SOCKET.removeprefix("unix://")).is_socket():
+        asyncio.run(_remove_lost(instance))
+
+
+async def _remove_lost(instance: str) -> None:
+    engine = Engine()
+    try:
+        filters = {"label": [KIND, f"{AGENT}={instance}"]}
+        for each in await engine.call("GET", "/containers/json", {"all": "1", "filters": filters}):
+            await engine.call("DELETE", f"/containers/{each['Id']}", {"v": "1", "force": "1"})
+    finally:
+        await engine.close()
+
+
+async def answering(endpoint: str, seconds: float = START_SECONDS) -> None:
+    """Wait until the Engine responds. Raises AgentError, also if it is too old.
+
+    seconds: how long to retry. An Engine that is starting accepts the request, and has the time of any call for it.
+    """
+    engine = Engine(endpoint)
+    until = asyncio.get_running_loop().time() + seconds
+    try:
+        while True:
+            try:
+                await engine.call("GET", "/info")
+                return
+            except RuntimeCallError as error:
+                if "too old" in str(error):
+                    raise AgentError(str(error), "install a newer one, or omit --runtime docker") from None
+                if asyncio.get_running_loop().time() >= until:
+                    where = endpoint or SOCKET
+                    hint = "apt-get install docker.io and start it, or omit --runtime docker"
+                    raise AgentError(f"no Docker Engine responds on {where}: {error.details}", hint) from None
+            await asyncio.sleep(LOOK_SECONDS)
+    finally:
+        await engine.close()

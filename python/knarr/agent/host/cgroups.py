@@ -1,0 +1,302 @@
+"""The cgroups of pods, v1 and v2: their paths, limits and removal.
+
+    /knarr-ID/kubepods/podUID                      Guaranteed
+    /knarr-ID/kubepods/burstable/podUID            Burstable
+    /knarr-ID/kubepods/besteffort/podUID           BestEffort
+
+This is kubelet's layout, below a root directory of knarr's own: a kubelet on the same machine would remove unknown
+pods below /kubepods. The path is passed to the CRI as cgroup_parent, and the runtime creates the containers' cgroups
+in it. With the systemd driver the groups are slices (slices.py):
+
+    /knarrID.slice/knarrID-burstable.slice/knarrID-burstable-podUID.slice
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+from ..pods.resources import cpu_weight
+from ..runtime import CgroupDriver, Limits
+from . import slices
+
+log = logging.getLogger(__name__)
+
+ROOT = Path("/sys/fs/cgroup")
+V1_CONTROLLERS = ("cpu", "memory", "pids", "cpuset")
+V2_CONTROLLERS = "+cpu +memory +pids +cpuset"
+LIMIT_FILES = ("cpu.max", "cpu.cfs_quota_us", "memory.max", "memory.limit_in_bytes", "pids.max")
+
+
+class Interface(NamedTuple):
+    """A network interface's counters, in the order of /proc/net/dev."""
+
+    name: str
+    rx_bytes: int
+    rx_packets: int
+    rx_errors: int
+    rx_dropped: int
+    tx_bytes: int
+    tx_packets: int
+    tx_errors: int
+    tx_dropped: int
+
+
+@dataclass(frozen=True)
+class Accounts:
+    """Counters of a container's cgroup that the runtime does not report. Memory in bytes, times in nanoseconds."""
+
+    memory: int = 0
+    cache: int = 0
+    periods: int = 0
+    throttled_periods: int = 0
+    throttled_ns: int = 0
+
+
+def root_path(instance: str, driver: CgroupDriver) -> str:
+    """The group that holds all pods of an agent."""
+    return slices.path_of(f"knarr{instance}") if driver == "systemd" else f"/knarr-{instance}"
+
+
+def class_path(instance: str, qos: str, driver: CgroupDriver, *below: str) -> str:
+    """The group that holds the pods of a QoS class, or a group below it."""
+    parts = below if qos == "Guaranteed" else (qos.lower(), *below)
+    if driver == "systemd":
+        return slices.path_of(f"knarr{instance}", *parts)
+    return "/".join((root_path(instance, driver), "kubepods", *parts))
+
+
+def parent_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgroupfs") -> str:
+    """The CRI's cgroup_parent for a pod. qos: Guaranteed, Burstable or BestEffort."""
+    return class_path(instance, qos, driver, f"pod{uid}")
+
+
+def missing_controller(name: str) -> str:
+    """The message for a controller that the kernel does not offer."""
+    text = f"the {name} cgroup controller is not available, so {name} limits cannot be enforced"
+    return f"{text} (add cgroup_enable=memory to the kernel command line and reboot)" if name == "memory" else text
+
+
+@dataclass(frozen=True)
+class Cgroups:
+    """The hierarchy below `root`; `unified`: version 2."""
+
+    root: Path
+    unified: bool
+
+    @staticmethod
+    def detect(root: Path = ROOT) -> Cgroups:
+        return Cgroups(root, (root / "cgroup.controllers").exists())
+
+    def _folders(self, path: str) -> Iterator[tuple[str, Path]]:
+        """(controller, folder): one of them on v2; each hierarchy that is mounted on v1."""
+        relative = path.lstrip("/")
+        if self.unified:
+            yield "", self.root / relative
+            return
+        for hierarchy in sorted(self.root.iterdir()) if self.root.is_dir() else ():
+            # In the hybrid layout "unified" has no controllers, but the runtime makes groups there too.
+            if hierarchy.is_dir() and not hierarchy.is_symlink():
+                yield hierarchy.name, hierarchy / relative
+
+    def has(self, controller: str) -> bool:
+        if self.unified:
+            return controller in (self.root / "cgroup.controllers").read_text().split()
+        return (self.root / controller).is_dir()
+
+    def container_settings(self) -> dict[str, str]:
+        """What every container gets on v2: an OOM kill ends all of its processes, and it does not swap."""
+        if not self.unified or not self.has("memory"):
+            return {}
+        # The runtime fails on a file that the kernel lacks. The root group never has these.
+        settings = {"memory.oom.group": "1", "memory.swap.max": "0"}
+        return {name: value for name, value in settings.items() if any(self.root.glob(f"*/{name}"))}
+
+    def create(self, path: str, limits: Limits, pids: int | None = None) -> None:
+        """Create a group or update its limits. Raises OSError, also if a limit cannot be enforced."""
+        for controller, limit in (("memory", limits.memory), ("cpu", limits.cpu_quota > 0), ("pids", pids)):
+            if limit and not self.has(controller):
+                raise OSError(missing_controller(controller))
+        if path.endswith(slices.SUFFIX):
+            slices.start(Path(path).name, limits, pids)
+            return
+        for controller, folder in self._folders(path):
+            if self.unified:
+                self._enable(folder)
+            elif not set(controller.split(",")) & set(V1_CONTROLLERS):
+                continue
+            folder.mkdir(parents=True, exist_ok=True)
+            if controller == "cpuset":
+                self._inherit_cpuset(folder)
+            for name, value in self._settings(controller, limits, pids):
+                _write(folder / name, value, required=name in LIMIT_FILES and not value.startswith(("max", "-1")))
+
+    def _settings(self, controller: str, limits: Limits, pids: int | None) -> Iterator[tuple[str, str]]:
+        period = limits.cpu_period or 100_000
+        if self.unified or controller == "pids":
+            yield "pids.max", str(pids or "max")
+        if self.unified:
+            yield "cpu.weight", str(cpu_weight(limits.cpu_shares))
+            yield "cpu.max", f"{limits.cpu_quota if limits.cpu_quota > 0 else 'max'} {period}"
+            yield "memory.max", str(limits.memory) if limits.memory else "max"
+            return
+        if controller in ("cpu", "cpu,cpuacct"):
+            yield "cpu.shares", str(limits.cpu_shares or 2)
+            yield "cpu.cfs_period_us", str(period)
+            yield "cpu.cfs_quota_us", str(limits.cpu_quota if limits.cpu_quota > 0 else -1)
+        if controller == "memory" and limits.memory:
+            yield "memory.limit_in_bytes", str(limits.memory)
+
+    def _enable(self, folder: Path) -> None:
+        for parent in [p for p in reversed(folder.parents) if p.is_relative_to(self.root)]:
+            parent.mkdir(exist_ok=True)
+            for controller in V2_CONTROLLERS.split():
+                _write(parent / "cgroup.subtree_control", controller)
+
+    def _inherit_cpuset(self, folder: Path) -> None:
+        chain = [p for p in (folder, *folder.parents) if p.is_relative_to(self.root / "cpuset")]
+        for group in reversed(chain[:-1]):
+            for name in ("cpuset.cpus", "cpuset.mems"):
+                if (group / name).exists() and not (group / name).read_text().strip():
+                    _write(group / name, (group.parent / name).read_text().strip())
+
+    def remove(self, path: str, kill: bool = False) -> None:
+        """Remove the group and those inside. kill: end what still runs in it (a process that left its container).
+        Raises OSError if systemd cannot stop a slice."""
+        folders = [folder for _, folder in self._folders(path)]
+        groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
+        if groups and kill and path.endswith(slices.SUFFIX):
+            for group in groups:  # otherwise systemd gives them another grace period
+                _kill(group)
+            slices.stop(Path(path).name)
+        for group in groups:
+            _remove(group, kill)
+
+    def remove_node(self, instance: str) -> None:
+        """Kill all pods of an agent and remove its groups, whichever driver created them. Raises OSError."""
+        self.remove(root_path(instance, "cgroupfs"), kill=True)
+        self.remove(root_path(instance, "systemd"), kill=True)
+
+    def _directory(self, controller: str, path: str) -> Path:
+        return self.root / ("" if self.unified else controller) / path.lstrip("/")
+
+    def _container(self, path: str) -> str:
+        """The group of the container POD/ID. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
+        parent, _, container_id = path.rpartition("/")
+        found = self._directory("memory", parent).glob(f"*{container_id}*")
+        # CRI-O's monitor has the same id after a longer prefix.
+        return f"{parent}/{min((group.name for group in found), key=len, default=container_id)}"
+
+    def working_set(self, path: str) -> int:
+        """The group's memory in bytes, less the cache that is easy to reclaim."""
+        directory = self._directory("memory", path)
+        used = _number(directory / ("memory.current" if self.unified else "memory.usage_in_bytes"))
+        counts = _counts(directory / "memory.stat")
+        return max(used - counts.get("inactive_file" if self.unified else "total_inactive_file", 0), 0)
+
+    def accounts(self, path: str) -> Accounts:
+        """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
+        path = self._container(path)
+        if self.unified:
+            folder = self.root / path.lstrip("/")
+            cpu, memory = _counts(folder / "cpu.stat"), _counts(folder / "memory.stat")
+            throttled = cpu.get("throttled_usec", 0) * 1000
+            used = _number(folder / "memory.current")
+        else:
+            cpu = _counts(self.root / "cpu" / path.lstrip("/") / "cpu.stat")
+            memory = _counts(self.root / "memory" / path.lstrip("/") / "memory.stat")
+            throttled = cpu.get("throttled_time", 0)
+            used = _number(self.root / "memory" / path.lstrip("/") / "memory.usage_in_bytes")
+        return Accounts(
+            memory=used,
+            cache=memory.get("file", 0) if self.unified else memory.get("total_cache", 0),
+            periods=cpu.get("nr_periods", 0),
+            throttled_periods=cpu.get("nr_throttled", 0),
+            throttled_ns=throttled,
+        )
+
+    def processes(self, path: str) -> int:
+        """The number of processes in the group and its children."""
+        return _number(self._directory("pids", path) / "pids.current")
+
+    def interfaces(self, path: str) -> list[Interface]:
+        """Network interfaces of the processes in this group, except loopback; [] if none is running."""
+        folder = self._directory("memory", self._container(path))
+        try:
+            pid = (folder / "cgroup.procs").read_text().split()[0]
+            return interfaces(Path(f"/proc/{pid}/net/dev").read_text(errors="replace"))
+        except (OSError, IndexError):  # it has ended
+            return []
+
+    def prune(self, path: str) -> None:
+        """Remove a group and the empty ones inside; those with processes stay."""
+        self.remove(path)
+
+
+def interfaces(text: str) -> list[Interface]:
+    """The counters of /proc/net/dev, without loopback. A pod may name its links, also with control characters."""
+    found = []
+    for line in text.rstrip("\n").split("\n")[2:]:
+        name, _, rest = line.partition(":")
+        counts = [int(word) for word in rest.split()]
+        if name.strip() != "lo":
+            found.append(Interface(name.strip(), *counts[:4], *counts[8:12]))
+    return found
+
+
+def _counts(path: Path) -> dict[str, int]:
+    """Lines of a name and a number."""
+    try:
+        return {name: int(value) for name, value in (line.split() for line in path.read_text().splitlines())}
+    except OSError:
+        return {}
+
+
+def _number(path: Path) -> int:
+    try:
+        return int(path.read_text())
+    except OSError:
+        return 0
+
+
+def _write(path: Path, value: str, required: bool = False) -> None:
+    try:
+        path.write_text(value)
+    except OSError as error:
+        if required:
+            raise OSError(f"could not set {path} to {value}: {error.strerror}") from None
+        log.debug("could not write a cgroup setting: path=%s value=%s error=%s", path, value, error)
+
+
+def _kill(group: Path) -> None:
+    try:
+        pids = [int(line) for line in (group / "cgroup.procs").read_text().split()]
+    except OSError:
+        return
+    for pid in pids:
+        try:
+            os.kill(pid, signal.SIGKILL)
+        except ProcessLookupError:
+            continue
+
+
+def _remove(group: Path, kill: bool) -> None:
+    # A group stays busy for some milliseconds after its last process ended (62 ms in all), and a killed one ends when
+    # the machine comes to it (2 s in all).
+    for attempt in range(10 if kill else 5):
+        if kill:
+            _kill(group)
+        try:
+            group.rmdir()
+            return
+        except FileNotFoundError:
+            return
+        except OSError:
+            time.sleep(0.002 * (1 << attempt))
+    log.debug("cgroup is still in use: path=%s", group)

@@ -1,0 +1,123 @@
+"""The folders that DaemonSets expect of a machine with a kubelet: logs, volumes, CNI.
+
+    /var/log/pods             what containers write     (bind mount of the agent's folder)
+    /var/log/containers       POD_NAMESPACE_CONTAINER-ID.log, links into /var/log/pods
+    /var/lib/kubelet/pods     volumes by pod            (bind mount)
+    /var/lib/kubelet/...      device-plugins, plugins, plugins_registry: empty, nobody answers there
+    /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
+
+A machine has only one of each, so only the cluster in the default data directory provides them. Folders that contain
+files of another program are not touched. `knarr down` removes them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from knarr.kits.paths import write_atomic
+
+from ..config import AgentConfig
+from ..runtime import Container
+from . import mounts
+from .paths import cni_bin_dir
+
+log = logging.getLogger(__name__)
+
+PODS, LINKS = Path("/var/log/pods"), Path("/var/log/containers")
+KUBELET = Path("/var/lib/kubelet")
+PLACES = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
+SOCKETS = ("device-plugins", "plugins", "plugins_registry")
+RECORD = Path("/run/knarr-host-paths")
+"""The data directory that they belong to. Like the mounts, it is gone after a reboot."""
+FOREIGN = Path("/run/knarr-host-paths.foreign")
+"""The places that were in use by others, one on each line. They may be mounts too, and must not be removed."""
+NAME_BYTES_MAX = 255
+
+
+def wanted(config: AgentConfig) -> dict[Path, Path]:
+    """The bind mounts: mount point to folder."""
+    places = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
+    if config.own_network:
+        places[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
+        places[Path("/opt/cni/bin")] = Path(cni_bin_dir(config.cni_bin_dirs))
+    return {place: folder for place, folder in places.items() if place != folder}
+
+
+def is_free(place: Path) -> bool:
+    """Whether the folder has no files. Empty folders and dead links may be left from before a reboot."""
+    return not place.exists() or (place.is_dir() and all(p.is_dir() or not p.exists() for p in place.rglob("*")))
+
+
+def owned(config: AgentConfig) -> bool:
+    """Whether this data directory provides the host paths."""
+    return RECORD.exists() and RECORD.read_text() == str(config.data_dir)
+
+
+def make(config: AgentConfig) -> None:
+    """Create the folders that are free. Repeating it is harmless."""
+    if owned(config):
+        return
+    # Our own DaemonSets may have left their sockets there before a reboot.
+    kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
+    if not all(map(is_free, (*kubelet, LINKS))) or RECORD.exists():
+        log.warning("host paths left alone: another kubelet has %s, %s or %s", KUBELET, LINKS, RECORD)
+        return
+    foreign = [place for place in PLACES if not is_free(place) or mounts.mount_points(place)]
+    FOREIGN.write_text("".join(f"{place}\n" for place in foreign))
+    write_atomic(RECORD, bytes(config.data_dir))
+    for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
+        folder.mkdir(parents=True, exist_ok=True)
+    for place, folder in wanted(config).items():
+        if place in foreign:
+            log.warning("host path left alone, it is somebody else's: path=%s", place)
+            continue
+        place.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(parents=True, exist_ok=True)
+        mounts.mount(str(folder), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
+
+
+def remove(config: AgentConfig) -> None:
+    """Remove what `make` created for this data directory."""
+    if not owned(config):
+        return
+    foreign = FOREIGN.read_text().splitlines() if FOREIGN.exists() else []
+    # All possible mounts, whatever the configuration was.
+    for place in (place for place in PLACES if str(place) not in foreign):
+        if str(place) in mounts.mount_points(place):
+            mounts.unmount_below(place)
+        with contextlib.suppress(OSError):  # not there, or not empty: then it is in use by others
+            place.rmdir()
+    for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
+        if link.is_symlink() and not link.exists():  # ours are dead without the mount
+            link.unlink()
+    for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
+        with contextlib.suppress(OSError):
+            folder.rmdir()
+    RECORD.unlink()
+    FOREIGN.unlink(missing_ok=True)
+
+
+def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
+    """(name in /var/log/containers, what it leads to) of a container's log."""
+    metadata = pod["metadata"]
+    name, namespace = metadata["name"], metadata["namespace"]
+    folder = PODS / f"{namespace}_{name}_{metadata['uid']}" / container.name
+    stem = f"{name}_{namespace}_{container.name}-{container.id}"[: NAME_BYTES_MAX - len(".log")]
+    return f"{stem}.log", str(folder / f"{container.attempt}.log")
+
+
+def keep_links(links: Mapping[str, str]) -> None:
+    """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
+    if not LINKS.is_dir():
+        return
+    there = {path.name for path in LINKS.iterdir()}
+    directories = {Path(target).parent for target in links.values()}
+    for path in (LINKS / name for name in there - links.keys()):
+        if path.is_symlink() and (not path.exists() or path.readlink().parent in directories):
+            path.unlink(missing_ok=True)
+    for name in links.keys() - there:
+        (LINKS / name).symlink_to(links[name])

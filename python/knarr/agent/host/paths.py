@@ -1,0 +1,22 @@
+"""The paths of the machine that the agent needs. This module is small, because the supervisor uses it before it
+starts an agent."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..errors import AgentError
+
+CNI_PLUGINS = ("bridge", "host-local", "loopback", "portmap")
+
+
+def cni_bin_dir(candidates: tuple[str, ...]) -> str:
+    """The first folder that has all required plugins. Raises AgentError if there is none."""
+    complete = [each for each in candidates if all((Path(each) / plugin).exists() for plugin in CNI_PLUGINS)]
+    if complete:
+        # Another cluster may have mounted a later candidate on the first, and can unmount it again.
+        return [each for each in complete if Path(each).samefile(complete[0])][-1]
+    raise AgentError(
+        f"no CNI plugins ({', '.join(CNI_PLUGINS)}) in {' or '.join(candidates)}",
+        "apt-get install containernetworking-plugins",
+    )

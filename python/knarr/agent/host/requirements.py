@@ -1,0 +1,43 @@
+"""What a node with real containers cannot run without. Each function raises AgentError if its part is missing."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+from ..errors import AgentError
+
+DOCKER_SECONDS = 3.0
+"""How long `knarr up` waits for a Docker Engine."""
+OWN_RUNTIME_PROGRAMS = ("containerd", "runc")
+
+
+def require_root() -> None:
+    if os.geteuid() != 0:
+        raise AgentError("a node with real containers needs root", "run it as root, or use --runtime hollow")
+
+
+def require_program(name: str, install_command: str) -> str:
+    """Returns its path."""
+    path = shutil.which(name)
+    if path is None:
+        raise AgentError(f"{name} is not installed", install_command)
+    return path
+
+
+def require_cri(endpoint: str) -> str:
+    """Returns the path of its socket."""
+    path = endpoint.removeprefix("unix://")
+    if not Path(path).is_socket():
+        hint = "start it, or omit --cri to use a containerd that knarr starts"
+        raise AgentError(f"no container runtime listens on {endpoint}", hint)
+    return path
+
+
+def require_docker(endpoint: str) -> None:
+    import asyncio
+
+    from ..daemons.docker import answering
+
+    asyncio.run(answering(endpoint, seconds=DOCKER_SECONDS))

@@ -1,0 +1,30 @@
+"""Reads the host's resolver configuration, which pods inherit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..pods.podspec import parse_resolv_conf
+
+HOST = Path("/etc/resolv.conf")
+RESOLVED_UPSTREAMS = Path("/run/systemd/resolve/resolv.conf")
+RESOLVED_STUBS = {"127.0.0.53", "127.0.0.54"}
+
+
+def read_resolv_conf(path: Path) -> str:
+    """The file's text, "" if it is missing. Pods cannot reach systemd-resolved's stub, so if the host's own file names
+    only that, they get the servers behind it, as with kubeadm."""
+    text = _read(path)
+    servers = set(parse_resolv_conf(text)[0])
+    if path == HOST and servers and servers <= RESOLVED_STUBS:
+        upstreams = _read(RESOLVED_UPSTREAMS)
+        if parse_resolv_conf(upstreams)[0]:
+            return upstreams
+    return text
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""

@@ -1,0 +1,76 @@
+"""Cgroups as systemd slices, for runtimes with the systemd cgroup driver.
+
+systemd rewrites a unit's cgroup files whenever it reloads, so limits are set as properties of the unit. All files are
+below /run and end with the boot, like the slices. See systemd.slice(5) and systemd.resource-control(5).
+"""
+
+from __future__ import annotations
+
+import math
+import shutil
+import subprocess
+import threading
+from pathlib import Path
+
+from knarr.kits.paths import write_atomic
+
+from ..pods.resources import QUOTA_PERIOD_US, cpu_weight
+from ..runtime import Limits
+
+SUFFIX = ".slice"
+SYSTEMD_DIR = Path("/run/systemd")
+SYSTEMCTL_SECONDS = 120.0
+DROP_IN = b"[Unit]\nDefaultDependencies=no\n"
+"""By default systemd stops a slice and its containers as soon as a shutdown begins, before their preStop hooks."""
+_writing = threading.Lock()
+
+
+def path_of(*parts: str) -> str:
+    """The cgroup of nested slices: ("a", "b-c") is /a.slice/a-b_c.slice, because a dash means nesting."""
+    names = [part.replace("-", "_") for part in parts]
+    return "".join(f"/{'-'.join(names[: depth + 1])}{SUFFIX}" for depth in range(len(names)))
+
+
+def properties(limits: Limits, pids: int | None) -> list[str]:
+    # Rounded up: the slice must not be below its containers, and systemd saves whole percents.
+    percent = math.ceil(100 * limits.cpu_quota / (limits.cpu_period or QUOTA_PERIOD_US))
+    return [
+        f"CPUWeight={cpu_weight(limits.cpu_shares)}",
+        f"CPUQuota={percent}%" if percent > 0 else "CPUQuota=",
+        f"MemoryMax={limits.memory or 'infinity'}",
+        f"TasksMax={pids or 'infinity'}",
+    ]
+
+
+def start(unit: str, limits: Limits, pids: int | None) -> None:
+    """Start the slice with its parents, and set its limits. Raises OSError."""
+    top = unit.removesuffix(SUFFIX).partition("-")[0]
+    for name in (top, f"{top}-"):  # the second applies to all slices inside the first
+        file = SYSTEMD_DIR / "system" / f"{name}{SUFFIX}.d" / "knarr.conf"
+        with _writing:
+            if not file.exists():
+                file.parent.mkdir(exist_ok=True)
+                write_atomic(file, DROP_IN)
+    _systemctl("start", unit)
+    _systemctl("set-property", "--runtime", unit, *properties(limits, pids))
+
+
+def stop(unit: str) -> None:
+    """Stop the slice and all units in it, and remove their settings. Raises OSError."""
+    if not (SYSTEMD_DIR / "system").is_dir():
+        return  # this host does not run systemd
+    _systemctl("stop", unit)
+    for directory in ("system", "system.control"):
+        for pattern in (f"{unit}.d", f"{unit.removesuffix(SUFFIX)}-*{SUFFIX}.d"):
+            for drop_ins in (SYSTEMD_DIR / directory).glob(pattern):
+                shutil.rmtree(drop_ins)
+
+
+def _systemctl(*arguments: str) -> None:
+    command = ["systemctl", *arguments]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=SYSTEMCTL_SECONDS)
+    except subprocess.TimeoutExpired:
+        raise OSError(f"`{' '.join(command)}` did not finish within {SYSTEMCTL_SECONDS:.0f} s") from None
+    if done.returncode != 0:
+        raise OSError(f"`{' '.join(command)}` failed: {done.stderr.strip()}")

@@ -1,0 +1,60 @@
+"""Image garbage collection: which unused images are removed when the disk fills up, least recently used first. Pure.
+
+Source: Kubernetes 1.34, pkg/kubelet/images/image_gc_manager.go (HighThresholdPercent, LowThresholdPercent, MinAge).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import NamedTuple
+
+from ..node.pressure import Seen
+from ..runtime import Image
+
+HIGH_PERCENT, LOW_PERCENT = 85, 80
+AGE_SECONDS_MIN = 120.0
+
+
+class Record(NamedTuple):
+    """When an image was first seen and last used, in seconds (0: never)."""
+
+    detected: float
+    used: float
+
+
+def recorded(
+    before: Mapping[str, Record], images: Iterable[Image], in_use: Collection[str], now: float
+) -> dict[str, Record]:
+    """The updated records. in_use: ids of images."""
+    found = {}
+    for image in images:
+        detected, used = before.get(image.id, Record(now, 0.0))
+        found[image.id] = Record(detected, now if image.id in in_use else used)
+    return found
+
+
+def to_free(disk: Seen) -> int:
+    """Bytes to free: from 85 % used down to 80 %; otherwise 0."""
+    if not disk.capacity or 100 - disk.available * 100 // disk.capacity < HIGH_PERCENT:
+        return 0
+    return max(disk.capacity * (100 - LOW_PERCENT) // 100 - disk.available, 0)
+
+
+def chosen(
+    images: Iterable[Image],
+    records: Mapping[str, Record],
+    keep: Collection[str],
+    wanted: float,
+    now: float,
+) -> list[Image]:
+    """The images to remove in order to free `wanted` bytes. keep: names of images that must stay, such as those that
+    were loaded into the cluster and that no registry has."""
+    unused = [i for i in images if records[i.id].used < now and not i.pinned and not set(keep).intersection(i.tags)]
+    found, freed = [], 0
+    for image in sorted(unused, key=lambda image: (records[image.id].used, records[image.id].detected)):
+        if freed >= wanted:
+            break
+        if now - records[image.id].detected >= AGE_SECONDS_MIN:
+            found.append(image)
+            freed += image.size
+    return found

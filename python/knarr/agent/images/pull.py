@@ -1,0 +1,169 @@
+"""Pulls images: pull policies, back-off, and credentials from pull secrets. Each image is pulled only once at a
+time.
+
+Source: Kubernetes 1.34, pkg/kubelet/images/image_manager.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from knarr.kits.references import is_reference
+
+from ..pods.observed import CrashBackoff
+from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
+from .pull_secrets import credentials, registry_of
+from .registries import Registries
+
+BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
+SHOW_ERROR_SECONDS = 3.0
+"""How long ErrImagePull is shown before it becomes ImagePullBackOff."""
+
+Tell = Callable[[str, str, str], None]
+"""(Normal or Warning, reason, message)"""
+
+
+class ImageError(Exception):
+    """The image is not available now. retry_at: wall seconds."""
+
+    def __init__(self, reason: str, message: str, retry_at: float) -> None:
+        super().__init__(message)
+        self.reason, self.message, self.retry_at = reason, message, retry_at
+
+
+def default_tag(image: str) -> str:
+    """`busybox` -> `busybox:latest`. Raises ValueError for an invalid reference."""
+    if not is_reference(image):
+        raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format')
+    if "@" in image or ":" in image.rsplit("/", 1)[-1]:
+        return image
+    return f"{image}:latest"
+
+
+def default_policy(image: str) -> str:
+    try:
+        return "Always" if default_tag(image).endswith(":latest") else "IfNotPresent"
+    except ValueError:
+        return "IfNotPresent"
+
+
+PullKey = tuple[str, tuple[tuple[str, str], ...]]
+"""(image, (user, password) of each login, in the order in which they are tried)"""
+
+
+@dataclass
+class _Pull:
+    backoff: CrashBackoff
+    error: str
+
+
+class Images:
+    """Shared by all pods of the node. Concurrent pulls of an image with the same logins are combined; the back-off is
+    per pod and image."""
+
+    def __init__(
+        self, runtime: Runtime, clock: Callable[[], float] = time.time, registries: Registries | None = None
+    ) -> None:
+        self._runtime, self._clock, self._registries = runtime, clock, registries
+        self._pulls: dict[PullKey, asyncio.Task[str]] = {}
+        self._failed: dict[tuple[str, str], _Pull] = {}
+
+    def forget(self, uid: str) -> None:
+        self._failed = {key: pull for key, pull in self._failed.items() if key[0] != uid}
+
+    async def ensure(
+        self,
+        uid: str,
+        container: Mapping[str, Any],
+        sandbox: SandboxSpec,
+        secrets: Sequence[Mapping[str, Any] | None],
+        tell: Tell,
+    ) -> tuple[str, Image | None]:
+        """(the reference for creating the container, the image). Raises ImageError."""
+        asked = container.get("image", "")
+        try:
+            reference = default_tag(asked)
+        except ValueError as error:
+            message = f'Failed to apply default image tag "{asked}": {error}'
+            tell("Warning", "InspectFailed", message)
+            raise ImageError("InvalidImageName", message, self._clock() + BACKOFF_FIRST) from None
+        try:
+            present = await self._runtime.image(reference)
+        except RuntimeCallError as error:
+            message = f'Failed to inspect image "{asked}": {error}'
+            tell("Warning", "InspectFailed", message)
+            raise ImageError("ImageInspectError", message, self._clock() + BACKOFF_FIRST) from None
+        policy = container.get("imagePullPolicy") or default_policy(asked)
+        if policy != "Always" and present is not None:
+            tell("Normal", "Pulled", f'Container image "{asked}" already present on machine')
+            return present.id, present
+        if policy == "Never":
+            message = f'Container image "{asked}" is not present with pull policy of Never'
+            tell("Warning", "ErrImageNeverPull", message)
+            raise ImageError("ErrImageNeverPull", message, self._clock() + BACKOFF_FIRST)
+        return await self._pull(uid, asked, reference, sandbox, secrets, tell)
+
+    async def _pull(
+        self,
+        uid: str,
+        asked: str,
+        reference: str,
+        sandbox: SandboxSpec,
+        secrets: Sequence[Mapping[str, Any] | None],
+        tell: Tell,
+    ) -> tuple[str, Image | None]:
+        now = self._clock()
+        failed = self._failed.get((uid, reference))
+        if failed is not None and now < failed.backoff.updated + failed.backoff.delay:
+            message = f'Back-off pulling image "{asked}"'
+            tell("Normal", "BackOff", message)
+            until = failed.backoff.updated + failed.backoff.delay
+            raise ImageError("ImagePullBackOff", f"{message}: ErrImagePull: {failed.error}", until)
+        tell("Normal", "Pulling", f'Pulling image "{asked}"')
+        try:
+            logins = credentials(reference, secrets)
+            if self._registries is not None:
+                await asyncio.to_thread(self._registries.refresh)
+                if (own := self._registries.login(registry_of(reference))) is not None:
+                    logins.append(own)
+            # The back-off is per pod, because pods may have different pull secrets.
+            key = (reference, tuple((login["username"], login["password"]) for login in logins))
+            task = self._pulls.get(key)
+            if task is None:
+                task = self._pulls[key] = asyncio.create_task(self._try(reference, logins, sandbox))
+                task.add_done_callback(lambda done: self._pulled(key, done))
+            # Shielded, because another pod may be waiting for the same pull.
+            used = await asyncio.shield(task)
+        except RuntimeCallError as error:
+            tell("Warning", "Failed", f'Failed to pull image "{asked}": {error}')
+            delay = min(failed.backoff.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
+            self._failed[uid, reference] = _Pull(CrashBackoff(delay, self._clock()), str(error))
+            raise ImageError("ErrImagePull", str(error), self._clock() + SHOW_ERROR_SECONDS) from None
+        self._failed.pop((uid, reference), None)
+        image = await self._runtime.image(reference)
+        took = f"{self._clock() - now:.3f}s"
+        size = image.size if image is not None else 0
+        text = f'Successfully pulled image "{asked}" in {took} ({took} including waiting). Image size: {size} bytes.'
+        tell("Normal", "Pulled", text)
+        return image.id if image is not None else used, image
+
+    def _pulled(self, key: PullKey, done: asyncio.Task[str]) -> None:
+        self._pulls.pop(key, None)
+        if not done.cancelled():
+            # Retrieve the result even if all waiting pods are gone; otherwise asyncio would log an unhandled failure.
+            done.exception()
+
+    async def _try(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
+        last: RuntimeCallError | None = None
+        for login in logins:
+            try:
+                return await self._runtime.pull_image(reference, login, sandbox)
+            except RuntimeCallError as error:
+                last = error
+        if last is not None:
+            raise last
+        return await self._runtime.pull_image(reference, None, sandbox)

@@ -1,0 +1,200 @@
+"""Registries with mirrors, a CA or a login of their own: `registries.yaml` in the data directory of each node.
+
+    registry.example.com:5000:
+      ca: /etc/ssl/registry.crt        a file with the CA's certificates
+      username: reader                 for pods without imagePullSecrets for it
+      password: secret
+    docker.io:
+      mirrors: [https://registry.example.com:5000]     asked first, in this order
+
+The file is read again before a pull when it has changed. containerd gets what it needs as files: one `hosts.toml` for
+each registry (containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirrors, and the CAs are written where
+Docker looks for them.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import logging
+import re
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from knarr.client.documents import to_utf8
+from knarr.kits.paths import write_atomic
+
+from ..config import AgentConfig
+from ..errors import AgentError
+
+log = logging.getLogger(__name__)
+
+FILE = "registries.yaml"
+DOCKER_CERTIFICATES = Path("/etc/docker/certs.d")
+DOCKER_FILE = "knarr.crt"
+"""Docker trusts all files `*.crt` in the folder of a registry."""
+SERVERS = {"docker.io": "registry-1.docker.io"}
+FIELDS = {"ca": str, "username": str, "password": str, "mirrors": list}
+
+
+@dataclass(frozen=True)
+class Registry:
+    """What the file says about a registry. ca: a path, or "". mirrors: URLs."""
+
+    ca: str = ""
+    username: str = ""
+    password: str = ""
+    mirrors: tuple[str, ...] = ()
+
+    @property
+    def login(self) -> dict[str, str] | None:
+        return {"username": self.username, "password": self.password} if self.username else None
+
+
+def read(path: Path) -> dict[str, Registry]:
+    """The registries by name; none if there is no file. Raises AgentError with the first mistake."""
+    from knarr.codec import yaml_parse_all
+
+    if not path.exists():
+        return {}
+    hint = "docs/images.md describes it"
+    try:
+        documents = yaml_parse_all(to_utf8(path.read_bytes()))
+    except (OSError, ValueError) as error:
+        raise AgentError(f"{path} cannot be read: {error}", hint) from None
+    found: dict[str, Registry] = {}
+    document, duplicates = documents[0] if documents else (None, ())
+    if not isinstance(document := document or {}, Mapping):
+        raise AgentError(f"{path} must map the names of registries to their settings", hint)
+    # Released versions accept these, so they must not stop a node.
+    doubts = [f"{name} occurs twice, and only the last one counts" for name in duplicates]
+    if any(later for later, _ in documents[1:]):
+        doubts.append("only the first YAML document counts")
+    for name, fields in document.items():
+        if wrong := _mistake(fields):
+            raise AgentError(f"{path}: {name}: {wrong}", hint)
+        if "://" in name:
+            doubts.append(f"{name} matches no registry; write the host without a scheme")
+        if fields.get("password") and not fields.get("username"):
+            doubts.append(f"{name}: a password needs a username")
+        found[name] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
+    for doubt in doubts:
+        log.warning("a part of a file has no effect: path=%s reason=%s", path, doubt)
+    return found
+
+
+def _mistake(fields: Any) -> str:
+    if not isinstance(fields, Mapping):
+        return "has no fields"
+    for name, value in fields.items():
+        if name not in FIELDS:
+            return f"unknown field {name}"
+        if not isinstance(value, FIELDS[name]):
+            return f"{name} has the wrong type: {'write a list' if FIELDS[name] is list else 'put the text in quotes'}"
+    for mirror in fields.get("mirrors", ()):
+        if urlsplit(str(mirror)).scheme not in ("http", "https"):
+            return f"mirror {mirror} is not a URL such as https://HOST:PORT"
+    if fields.get("ca") and not Path(fields["ca"]).is_file():
+        return f"ca: there is no file {fields['ca']}"
+    return ""
+
+
+def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
+    """containerd's configuration of a registry. Without mirrors, it lists the registry itself, because containerd 1.6
+    refuses a file without hosts."""
+    registry, server = known[name], f"https://{SERVERS.get(name, name)}"
+    lines = [f"server = {json.dumps(server)}"]
+    if registry.ca:
+        lines.append(f"ca = {json.dumps(registry.ca)}")
+    endpoints = {root: mirror for mirror in registry.mirrors or (server,) for root in _api_roots(mirror)}
+    for root, mirror in endpoints.items():
+        url, host = urlsplit(mirror), json.dumps(root)
+        lines += [f"[host.{host}]", '  capabilities = ["pull", "resolve"]']
+        if _repository_prefix(mirror):  # otherwise containerd appends /v2 to the path
+            lines.append("  override_path = true")
+        own = known.get(url.netloc, Registry())
+        if own.ca:
+            lines.append(f"  ca = {json.dumps(own.ca)}")
+        # containerd sends the login of a pull to every host, so a mirror's own must not be that login.
+        if own.username and mirror != server:
+            login = base64.b64encode(f"{own.username}:{own.password}".encode()).decode()
+            lines += [f"  [host.{host}.header]", f'    Authorization = "Basic {login}"']
+    return "\n".join(lines) + "\n"
+
+
+def _api_roots(mirror: str) -> list[str]:
+    """Where containerd asks a mirror. Its path is a prefix of the repository (Harbor), or else the place where a
+    reverse proxy serves the whole registry."""
+    url, prefix = urlsplit(mirror), _repository_prefix(mirror)
+    origin = f"{url.scheme}://{url.netloc}"
+    return [f"{origin}/v2{prefix}", f"{origin}{prefix.removesuffix('/v2')}/v2"] if prefix else [origin]
+
+
+def _repository_prefix(mirror: str) -> str:
+    """`/cache` for both `https://HOST/cache/` and `https://HOST/v2/cache`; "" for a mirror without a path."""
+    return re.sub(r"^/v2(?=/|$)", "", urlsplit(mirror).path).rstrip("/")
+
+
+class Registries:
+    """The file of a node, as it is now. hosts_dir: where containerd reads its files, or None. docker: whether Docker
+    pulls the images."""
+
+    def __init__(self, path: Path, hosts_dir: Path | None = None, docker: bool = False) -> None:
+        self._path, self._hosts_dir, self._docker = path, hosts_dir, docker
+        self._seen: int | None = None
+        self._known: dict[str, Registry] = {}
+
+    @staticmethod
+    def of(config: AgentConfig) -> Registries:
+        """Those of a node. A CRI runtime that is not knarr's has its own configuration."""
+        own = config.runtime == "cri" and not config.cri_endpoint
+        hosts_dir = config.data_dir / "agent" / "containerd" / "certs.d" if own else None
+        return Registries(config.data_dir / FILE, hosts_dir, config.runtime == "docker")
+
+    def load(self) -> None:
+        """Read the file if it has changed, and write what the runtime needs. Raises AgentError."""
+        changed = self._path.stat().st_mtime_ns if self._path.exists() else 0
+        if changed == self._seen:
+            return
+        self._known = read(self._path)
+        self._seen = changed
+        if self._hosts_dir is not None:
+            shutil.rmtree(self._hosts_dir, ignore_errors=True)
+            for name in self._known:
+                (self._hosts_dir / name).mkdir(parents=True)
+                write_atomic(self._hosts_dir / name / "hosts.toml", hosts_toml(name, self._known).encode(), 0o600)
+        if self._docker:
+            remove_docker_certificates()
+            for name, registry in self._known.items():
+                if registry.ca:
+                    (DOCKER_CERTIFICATES / name).mkdir(parents=True, exist_ok=True)
+                    shutil.copyfile(registry.ca, DOCKER_CERTIFICATES / name / DOCKER_FILE)
+
+    def refresh(self) -> None:
+        """The same before a pull: a mistake in the file leaves everything as it was."""
+        try:
+            self.load()
+        except (AgentError, OSError) as error:
+            log.warning("registries not read: error=%s", error)
+
+    def login(self, registry: str) -> dict[str, str] | None:
+        return self._known.get(registry, Registry()).login
+
+    def mirrors(self, registry: str) -> list[tuple[str, dict[str, str] | None]]:
+        """(where the images are, without a scheme; the login there) of each mirror."""
+        urls = [urlsplit(mirror) for mirror in self._known.get(registry, Registry()).mirrors]
+        return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
+
+
+def remove_docker_certificates() -> None:
+    """Remove the CAs that `load` has given to Docker."""
+    for path in DOCKER_CERTIFICATES.glob(f"*/{DOCKER_FILE}"):
+        path.unlink()
+        for folder in (path.parent, DOCKER_CERTIFICATES):
+            with contextlib.suppress(OSError):  # others have files there
+                folder.rmdir()

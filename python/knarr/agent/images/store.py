@@ -1,0 +1,214 @@
+"""Where a node's images are: in containerd or in Docker Engine. `knarr image` and the nodes use both in the same way.
+
+An image has two digests: that of its manifest and that of its configuration. Docker's id is the first with the
+containerd image store, and otherwise the second. Either may be in the cluster's list (`sync.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Protocol
+
+from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
+from knarr.containerd.archive import Archive, read
+from knarr.containerd.images import tag
+
+from ..config import AgentConfig
+from ..daemons.containerd import Containerd
+from ..errors import AgentError
+from ..runtime import RuntimeCallError
+from ..runtime.cri import CALL_SECONDS, CriRuntime
+from ..runtime.docker import convert
+from ..runtime.docker.engine import Engine, name_path
+
+NAMESPACE = "k8s.io"
+PIECE_BYTES = 1 << 20
+ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
+EXPORT_STALL_SECONDS = 3600.0
+"""Docker assembles a whole archive before it sends the first byte."""
+Progress = Callable[[int], None]
+"""Called with the number of bytes sent so far."""
+
+
+class ImageStore(Protocol):
+    """Every call raises AgentError."""
+
+    async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
+        """Load all images of an archive. Returns their digests by name. If it fails, nothing of them remains."""
+        ...
+
+    async def present(self) -> Mapping[str, str]:
+        """The digests of all images by name."""
+        ...
+
+    async def image_id(self, name: str) -> str:
+        """The runtime's id of an image."""
+        ...
+
+    async def tag(self, name: str, new_name: str) -> None:
+        """Give an image one more name."""
+        ...
+
+    async def remove(self, name: str) -> None:
+        """Containers that use the image keep running."""
+        ...
+
+    def export(self, name: str) -> AsyncIterator[bytes]:
+        """An image as an archive, in pieces."""
+        ...
+
+    async def close(self) -> None: ...
+
+
+class ContainerdStore:
+    """The images of Kubernetes in a containerd. snapshotter: by default the one that its CRI uses."""
+
+    def __init__(self, endpoint: str, snapshotter: str = "") -> None:
+        self._client = Client(endpoint, NAMESPACE, snapshotter)
+        self._runtime = CriRuntime(endpoint)
+
+    async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
+        async with _calling("containerd", await _load_seconds(archive)):
+            self._client.snapshotter = self._client.snapshotter or await self._cri_snapshotter()
+            images = await self._client.load(archive, progress)
+            await self._runtime.flush_images()
+            return {image.name: image.digest for image in images}
+
+    async def _cri_snapshotter(self) -> str:
+        """The CRI names it only as part of its directory. For one that is elsewhere, the CRI unpacks images again."""
+        filesystem = await self._runtime.image_filesystem()
+        found = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
+        return found[1] if found else "overlayfs"
+
+    async def tag(self, name: str, new_name: str) -> None:
+        async with _calling("containerd"):
+            await tag(self._client, name, new_name)
+
+    async def present(self) -> Mapping[str, str]:
+        async with _calling("containerd"):
+            return {image.name: image.target.digest for image in (await self._client.images.list()).images}
+
+    async def image_id(self, name: str) -> str:
+        async with _calling("containerd"):
+            return (await self._client.image(name)).id
+
+    async def remove(self, name: str) -> None:
+        async with _calling("containerd"):
+            with contextlib.suppress(NotFound):
+                await self._client.images.delete(name=name, sync=True)
+
+    async def export(self, name: str) -> AsyncIterator[bytes]:
+        with _refusing("containerd"):
+            async for piece in self._client.export(name):
+                yield piece
+
+    async def close(self) -> None:
+        await self._client.__aexit__()
+        await self._runtime.close()
+
+
+class DockerStore:
+    """The images of a Docker Engine. They may also be used outside of the cluster."""
+
+    def __init__(self, engine: Engine) -> None:
+        self._engine = engine
+
+    async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
+        """Docker does not check for which processor an image is, so the archive is read first."""
+        async with _calling("Docker", await _load_seconds(archive)):
+            with await asyncio.to_thread(read, archive) as found:
+                await self._engine.complete("/images/load", {"quiet": "1"}, _sent(found, progress))
+            await self._engine.flush_images()
+            return {image.name: await self.image_id(image.name) for image in found.images}
+
+    async def tag(self, name: str, new_name: str) -> None:
+        with _refusing("Docker"):
+            await self._engine.tag(name, new_name)
+
+    async def present(self) -> Mapping[str, str]:
+        with _refusing("Docker"):
+            images = [convert.image(each, False) for each in await self._engine.call("GET", "/images/json")]
+            return {tag: image.id for image in images for tag in image.tags}
+
+    async def image_id(self, name: str) -> str:
+        with _refusing("Docker"):
+            try:
+                return str((await self._engine.call("GET", f"/images/{name_path(name)}/json"))["Id"])
+            except RuntimeCallError as error:
+                if error.not_found:
+                    raise AgentError(f"Docker has no image {name}", "`docker images` shows them") from None
+                raise
+
+    async def remove(self, name: str) -> None:
+        with _refusing("Docker"):
+            try:
+                await self._engine.call("DELETE", f"/images/{name_path(name)}")
+            except RuntimeCallError as error:
+                if not error.not_found:
+                    raise
+
+    async def export(self, name: str) -> AsyncIterator[bytes]:
+        with _refusing("Docker"):
+            async for piece in self._engine.stream(
+                "GET", f"/images/{name_path(name)}/get", stall_seconds=EXPORT_STALL_SECONDS
+            ):
+                yield piece
+
+    async def close(self) -> None:
+        await self._engine.close()
+
+
+def store_of(config: AgentConfig) -> ImageStore:
+    """Where a node's images are."""
+    if config.runtime == "docker":
+        return DockerStore(Engine(config.docker_endpoint))
+    return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint)
+
+
+def archive_seconds(size: int) -> float:
+    """How long a runtime may take to unpack or to assemble an archive of `size` bytes. It reports no progress."""
+    return ARCHIVE_SECONDS + size / ARCHIVE_BYTES_PER_SECOND_MIN
+
+
+async def _load_seconds(archive: Path) -> float:
+    return archive_seconds((await asyncio.to_thread(archive.stat)).st_size)
+
+
+async def _sent(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
+    count = 0
+    for piece in archive.whole(PIECE_BYTES):
+        yield piece
+        count += len(piece)
+        progress(count)
+
+
+@contextlib.asynccontextmanager
+async def _calling(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
+    """Gives calls a deadline, and converts their errors."""
+    try:
+        with _refusing(who):
+            async with asyncio.timeout(seconds):
+                yield
+    except TimeoutError:
+        raise AgentError(f"{who} did not finish within {seconds:.0f} s", "see its log") from None
+
+
+@contextlib.contextmanager
+def _refusing(who: str) -> Iterator[None]:
+    """Converts the errors of both programs."""
+    try:
+        yield
+    except ArchiveError as error:
+        raise AgentError(str(error), error.hint) from None
+    except (Error, RuntimeCallError) as error:
+        if isinstance(error, Error) and error.code == "Unimplemented":
+            message = "images can only be loaded into containerd and Docker, and this node has another runtime"
+            raise AgentError(message, "push the image to a registry") from None
+        if isinstance(error, NoSpace) or "no space left on device" in str(error):
+            hint = "free some space, for example with `knarr image rm NAME`"
+            raise AgentError(f"the disk of {who} is full; nothing was loaded", hint) from None
+        raise AgentError(f"{who} refuses it: {error}", "see `knarr status`") from None

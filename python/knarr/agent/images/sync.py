@@ -1,0 +1,358 @@
+"""Images that were loaded into the cluster instead of pulled. All nodes have them, including nodes that join later.
+
+The list of these images is a ConfigMap. A node without one of the images fetches it from the first other node that
+responds, and can then pass it on, so the image survives the loss of any node. When an image is removed from the
+list, the nodes remove it too.
+
+    kube-system/knarr-images
+        KEY: {"name": "docker.io/library/web:1", "digest": "sha256:...", "size": 1048576, "nodes": []}     [] is all
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, Resource, load_kubeconfig
+from knarr.client.informer import ObjectSink
+from knarr.containerd import ArchiveError
+from knarr.containerd.archive import read
+from knarr.kits.paths import short_id, write_atomic
+from knarr.kits.tasks import Backoff
+
+from ..errors import AgentError
+from ..node.status import NODES
+from ..runtime import RuntimeCallError
+from ..runtime.disk import read_state
+from .store import ImageStore, archive_seconds, store_of
+from .sync_status import TransferReporter
+
+if TYPE_CHECKING:
+    from ..agent import Companion
+
+log = logging.getLogger(__name__)
+
+CONFIG_MAPS = Resource("", "v1", "configmaps", "ConfigMap")
+NAMESPACE, LIST = "kube-system", "knarr-images"
+EXPORTS_MAX = 4
+"""How many nodes are served at the same time; others ask another node, or retry."""
+RETRY_FIRST, RETRY_LAST = 1.0, 30.0
+CHECK_SECONDS = 30.0
+STALL_SECONDS = 120.0
+"""How long a download that has begun may deliver nothing."""
+
+
+class Entry(NamedTuple):
+    """An image in the list. digest: of its manifest or index. size: bytes of the archive. nodes: the nodes that should
+    have it, () for all."""
+
+    name: str
+    digest: str
+    size: int = 0
+    nodes: tuple[str, ...] = ()
+
+    @property
+    def key(self) -> str:
+        return short_id(self.name)
+
+    @property
+    def reference(self) -> str:
+        """With its digest, as in a Node's status."""
+        return f"{self.name.rpartition(':')[0]}@{self.digest}"
+
+    def text(self) -> str:
+        return json.dumps({**self._asdict(), "nodes": list(self.nodes)})
+
+    def is_for(self, node: str) -> bool:
+        return not self.nodes or node in self.nodes
+
+
+def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
+    """Read the list. Entries that are not valid are left out."""
+    found = []
+    for key, text in sorted(((config_map or {}).get("data") or {}).items()):
+        try:
+            name, digest, size, nodes = Entry(**json.loads(text))
+            found.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
+        except (ValueError, TypeError) as error:
+            log.warning("ignoring an invalid entry of the image list: key=%s error=%s", key, error)
+    return found
+
+
+class Known(dict[str, tuple[str, str]]):
+    """The images of the list that this node has: by name, the digest in the list and the image's id."""
+
+    @staticmethod
+    def read(path: Path) -> Known:
+        """From a file, which earlier versions wrote with names only."""
+        found = read_state(path) or {}
+        return Known(
+            {name: ("", "") for name in found}
+            if isinstance(found, list)
+            else {k: (a, b) for k, (a, b) in found.items()}
+        )
+
+
+def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
+    """The name under which an archive holds this image: its own, or one of `aliases`. Raises ArchiveError if the
+    archive holds anything else."""
+    with read(path) as archive:
+        for image in archive.images:
+            digests = (image.target["digest"], image.config["digest"])
+            if image.name not in (entry.name, *aliases) or entry.digest not in digests:
+                raise ArchiveError(f"{path} holds another image than {entry.reference}", "load it again")
+        return archive.images[0].name
+
+
+Fetch = Callable[[str, str], AsyncIterator[bytes]]
+"""Fetch the archive of an image, by digest, from the node server at this URL. Raises ApiError."""
+
+
+class LoadedImages:
+    """Synchronizes one node's images. peers(): URLs of other nodes' servers. tell(references): called with the names of
+    all local images when these change."""
+
+    def __init__(
+        self,
+        client: Client,
+        node: str,
+        store: ImageStore,
+        folder: Path,
+        peers: Callable[[], Awaitable[Sequence[str]]],
+        fetch: Fetch,
+        tell: Callable[[Mapping[str, str]], Awaitable[None]],
+    ) -> None:
+        self._client, self._node, self._store = client, node, store
+        self._folder, self._known = folder, folder / "loaded-images.json"
+        self._peers, self._fetch, self._tell = peers, fetch, tell
+        self._entries: dict[str, Entry] = {}
+        self._keys: Collection[str] = ()
+        self._transfers = TransferReporter(client, node)
+        self._exports = 0
+        self._changed = asyncio.Event()
+
+    async def run(self) -> None:
+        """Watch the list until cancelled."""
+        name = f"metadata.name={LIST}"
+        informer = Informer(
+            self._client, CONFIG_MAPS, ObjectSink(self._listed), namespace=NAMESPACE, field_selector=name
+        )
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(informer.run())
+            tasks.create_task(self._transfers.run())
+            tasks.create_task(self._notice_removals())
+            await informer.synced.wait()
+            backoff = Backoff(RETRY_FIRST, RETRY_LAST)
+            while True:
+                self._changed.clear()
+                whole = await self._settle()
+                if whole:
+                    backoff.reset()
+                try:
+                    async with asyncio.timeout(None if whole else backoff.next() * random.uniform(0.5, 1.0)):
+                        await self._changed.wait()
+                except TimeoutError:
+                    continue
+
+    async def _notice_removals(self) -> None:
+        """Fetch an image again after a command such as `docker image prune` has removed it. One that was replaced is
+        left alone: `knarr image` does that just before it changes the list."""
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            desired = {name for name, entry in self._entries.items() if entry.is_for(self._node)}
+            with suppress(AgentError):  # the Node reports a runtime that is down
+                if desired and not desired.issubset(await self._store.present()):
+                    self._changed.set()
+
+    def _listed(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
+        found = entries(None if event == "DELETED" else config_map)
+        self._entries = {entry.name: entry for entry in found}
+        self._keys = () if event == "DELETED" else set(config_map.get("data") or ())
+        self._changed.set()
+
+    async def _settle(self) -> bool:
+        """Fetch missing images and remove those that are no longer in the list. Returns False if something is left to
+        do.
+
+        An image for other nodes may be here too, if it was loaded here: they fetch it from this node.
+        """
+        known = Known.read(self._known)
+        wanted = dict(self._entries)
+        self._transfers.retain(wanted)
+        if not known and not wanted:
+            return True
+        try:
+            present = await self._store.present()
+        except AgentError as error:
+            for entry in wanted.values():
+                self._failed(entry, error.message)
+            return False
+        removed_all = await self._remove(known.keys() - wanted.keys(), present, known)
+        # What the node reports is protected from garbage collection, so report it before the transfers.
+        here = {name: each.reference for name, each in wanted.items() if await self._has(each, present, known)}
+        for name in here:
+            known[name] = (wanted[name].digest, await self._store.image_id(name))
+        await self._record(known, here)
+        for entry in wanted.values():
+            if entry.name in here or not entry.is_for(self._node):
+                continue
+            aliases = [each.name for each in wanted.values() if each.digest == entry.digest]
+            try:
+                with self._transfers.attempt(entry.name):
+                    await self._obtain(entry, aliases, here)
+                known[entry.name] = (entry.digest, await self._store.image_id(entry.name))
+            except (AgentError, ApiError, OSError) as error:
+                self._failed(entry, error.message if isinstance(error, AgentError) else str(error))
+                continue
+            here[entry.name] = entry.reference
+            await self._record(known, here)
+        lacking = [name for name, entry in wanted.items() if name not in here and entry.is_for(self._node)]
+        self._transfers.retain(lacking)
+        return removed_all and not lacking
+
+    async def _remove(self, names: Collection[str], present: Collection[str], known: Known) -> bool:
+        """Returns False if one of the images has to stay for now. Docker keeps those that a container uses."""
+        for name in names:
+            if short_id(name) in self._keys:  # its entry is damaged, not removed
+                continue
+            try:
+                if name in present:
+                    await self._store.remove(name)
+                    log.info("image removed: name=%s", name)
+                del known[name]
+            except AgentError as error:
+                log.warning("could not remove an image: name=%s error=%s", name, error.message)
+        return known.keys().isdisjoint(names)
+
+    async def _record(self, known: Known, here: Mapping[str, str]) -> None:
+        await self._tell(dict(here))
+        if known != Known.read(self._known):  # with a full disk, the transfers must still run and report it
+            await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
+
+    def _failed(self, entry: Entry, error: str) -> None:
+        if entry.is_for(self._node):
+            log.warning("could not get an image of the cluster: name=%s error=%s", entry.name, error)
+            self._transfers.failed(entry.name, error)
+
+    async def _has(self, entry: Entry, present: Mapping[str, str], known: Known) -> bool:
+        """Whether the image with this name is the right one. Docker knows only one of an image's two digests, so
+        the one in the list is remembered with Docker's."""
+        if entry.name not in present or present[entry.name] == entry.digest:
+            return entry.name in present
+        found = await self._store.image_id(entry.name)
+        return found == entry.digest or known.get(entry.name) == (entry.digest, found)
+
+    async def _obtain(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
+        """aliases: all names with this digest in the list. Nodes are asked by digest, and may send any of them."""
+        source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
+        if source != entry.name:
+            await self._store.tag(source, entry.name)
+            self._changed.set()  # the other name may be new here, and must be recorded too
+
+    async def _copy_from_peer(self, entry: Entry, aliases: Sequence[str]) -> str:
+        """Fetch an image from any node that has it, and return the name that it came with. Raises AgentError."""
+        peers = list(await self._peers())
+        random.shuffle(peers)
+        scratch = self._folder / f"{entry.key}.tar"
+        errors = []
+        try:
+            for peer in peers:
+                try:
+                    await self._download(peer, entry, scratch)
+                    name = await asyncio.to_thread(verify, scratch, entry, aliases)
+                except NotFound:
+                    continue
+                except (ApiError, ArchiveError, TimeoutError) as error:
+                    errors.append(f"{peer}: {str(error) or 'the download stalled'}")
+                    continue
+                self._transfers.step = "unpacking"
+                await self._store.load(scratch)
+                log.info("image fetched: name=%s node=%s", entry.name, peer)
+                return name
+        finally:
+            scratch.unlink(missing_ok=True)
+        raise AgentError("; ".join(sorted(errors)) or "no other node has the image")
+
+    async def _download(self, peer: str, entry: Entry, path: Path) -> None:
+        """Raises TimeoutError if the peer stops sending."""
+        self._transfers.step = f"downloading from {peer}"
+        loop = asyncio.get_running_loop()
+        with await asyncio.to_thread(open, path, "wb") as file:
+            async with asyncio.timeout(archive_seconds(entry.size)) as deadline:
+                async for piece in self._fetch(peer, entry.digest):
+                    deadline.reschedule(loop.time() + STALL_SECONDS)
+                    await asyncio.to_thread(file.write, piece)
+
+    async def export(self, digest: str) -> AsyncIterator[bytes]:
+        """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
+        too many nodes are being served, RuntimeCallError if the runtime fails."""
+        try:
+            present, known = await self._store.present(), Known.read(self._known)
+            listed = [entry for entry in self._entries.values() if entry.digest == digest]
+            names = [entry.name for entry in listed if await self._has(entry, present, known)]
+        except AgentError as error:
+            raise RuntimeCallError(error.message) from None
+        if not names:
+            raise LookupError("this node does not have the image")
+        if self._exports >= EXPORTS_MAX:
+            raise ValueError("too many nodes are fetching images from this node")
+        return self._pieces(names[0])
+
+    async def _pieces(self, name: str) -> AsyncIterator[bytes]:
+        self._exports += 1
+        try:
+            async for piece in self._store.export(name):
+                yield piece
+        finally:
+            self._exports -= 1
+
+
+async def keep(companion: Companion, reader: Client) -> None:
+    """Keep a node's images in sync with the list, and serve them to other nodes. reader: a client that may read all
+    Nodes."""
+    config = companion.config
+
+    async def peers() -> list[str]:
+        nodes = (await reader.list(NODES))["items"]
+        return [url for node in nodes if node["metadata"]["name"] != config.node_name and (url := url_of(node))]
+
+    async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
+        connection = load_kubeconfig(config.kubeconfig)  # its certificate is renewed from time to time
+        async with HttpClient(replace(connection, servers=(peer,), server_name="", proxy="")) as client:
+            async for piece in client.stream(f"/images/{digest}", accept="application/x-tar"):
+                yield piece
+
+    store = store_of(config)
+    images = LoadedImages(
+        companion.client,
+        config.node_name,
+        store,
+        config.data_dir / "agent",
+        peers,
+        fetch,
+        companion.tell_loaded,
+    )
+    companion.handlers.export = images.export
+    try:
+        await images.run()
+    finally:
+        companion.handlers.export = None
+        await store.close()
+
+
+def url_of(node: Mapping[str, Any]) -> str:
+    """The address of a node's server; "" for a node without images."""
+    status = node.get("status") or {}
+    port = ((status.get("daemonEndpoints") or {}).get("kubeletEndpoint") or {}).get("Port")
+    address = next((each["address"] for each in status.get("addresses") or [] if each["type"] == "InternalIP"), "")
+    hollow = str((status.get("nodeInfo") or {}).get("containerRuntimeVersion", "")).startswith("hollow:")
+    if not port or not address or hollow:
+        return ""
+    return f"https://[{address}]:{port}" if ":" in address else f"https://{address}:{port}"

@@ -1,0 +1,141 @@
+"""Removes what the CNI plugins and the container runtime leave on a machine after the last pod. `knarr down` calls
+it.
+
+The plugins delete the rules of each pod, but not what the pods share: the bridge, portmap's chains, the `nat` table
+that `iptables` created for them, and libcni's cache folder. All of these are created again when needed, so empty
+ones can be removed even if others use them too. Anything that is not empty stays. The masquerading table is removed
+with the bridge.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import re
+import shlex
+import subprocess
+from pathlib import Path
+
+from knarr.network import masquerade
+from knarr.network.links import links
+from knarr.network.nft import NftError
+
+from ..config import AgentConfig
+
+log = logging.getLogger(__name__)
+
+COMMAND_SECONDS = 120.0
+BUILT_IN = ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING")
+HOSTPORT = "CNI-HOSTPORT-"
+DNAT = "CNI-HOSTPORT-DNAT"
+FOLDERS = (
+    "/var/lib/cni/results",
+    "/var/lib/cni",
+    "/run/containerd/s",
+    "/run/containerd",
+)
+"""Folders that libcni and containerd's shims always create here, regardless of their own settings; inner ones first."""
+RESULTS = Path(FOLDERS[0])
+
+
+def remove(config: AgentConfig) -> None:
+    """Remove the bridge, rules and empty folders. Does nothing while pods of another node are attached to the
+    bridge."""
+    if config.cri_endpoint:
+        return
+    if remove_bridge(config.bridge):
+        try:
+            masquerade.remove(config.bridge)
+        except NftError as error:
+            log.warning("could not remove a table: name=%s error=%s", config.bridge, error)
+        remove_results(config.bridge)
+        for family in ("iptables", "ip6tables"):
+            remove_rules(family, config.bridge)
+    for folder in FOLDERS:
+        try:
+            Path(folder).rmdir()
+        except OSError:
+            continue  # in use by others, or missing
+
+
+def remove_bridge(name: str) -> bool:
+    """Remove the bridge of our CNI network; returns False if pods are still attached to it."""
+    if not links("show", "dev", name):
+        return True
+    if links("show", "master", name):
+        return False
+    done = run("ip", "link", "delete", name)
+    if done.returncode != 0:
+        log.warning("could not remove a bridge: name=%s error=%s", name, done.stderr.strip())
+    return done.returncode == 0
+
+
+def remove_results(network: str, folder: Path = RESULTS) -> None:
+    """Remove libcni's records of pods in this network whose network namespaces are gone, because nobody deleted these
+    pods."""
+    for path in folder.glob(f"{network}-*"):
+        try:
+            known = json.loads(path.read_bytes())
+        except (OSError, ValueError):
+            continue
+        sandboxes = [link["sandbox"] for link in known["result"].get("interfaces", ()) if link.get("sandbox")]
+        if known["networkName"] == network and not any(Path(sandbox).exists() for sandbox in sandboxes):
+            # there is also a record for the loopback plugin
+            for each in folder.glob(f"*-{known['containerId']}-*"):
+                each.unlink(missing_ok=True)
+
+
+def remove_rules(command: str, network: str) -> None:
+    """Remove the network's rules in `nat`, portmap's chains if no port is mapped, and the table if it is empty."""
+    saved = run(f"{command}-save", "-t", "nat")
+    if saved.returncode != 0:
+        return
+    for arguments in removals(saved.stdout, network):
+        done = run(command, "-w", "-t", "nat", *arguments)
+        if done.returncode != 0:
+            log.warning("could not remove a rule: arguments=%s error=%s", " ".join(arguments), done.stderr.strip())
+    family = "ip" if command == "iptables" else "ip6"
+    chains = run("nft", "--json", "list", "table", family, "nat")
+    if chains.returncode != 0:
+        return
+    found = json.loads(chains.stdout)["nftables"]
+    kinds = {next(iter(entry)) for entry in found}
+    names = [entry["chain"]["name"] for entry in found if "chain" in entry]
+    if kinds <= {"metainfo", "table", "chain"} and set(names) <= set(BUILT_IN):
+        # if somebody has added a rule since, deleting the chains first makes the whole change fail
+        script = "".join(f"delete chain {family} nat {name}\n" for name in names) + f"delete table {family} nat\n"
+        run("nft", "-f", "-", stdin=script)
+
+
+def removals(saved: str, network: str) -> list[list[str]]:
+    """The arguments for iptables, from the output of iptables-save: first the rules, then the chains that they jumped
+    to.
+
+    The plugins mark the rules of a network with the name in its CNI configuration.
+    """
+    mark = f'dnat name: "{network}"'
+    rules = [shlex.split(line) for line in saved.splitlines() if line.startswith("-A ")]
+    chains = re.findall(r"^:(\S+) ", saved, re.MULTILINE)
+    gone = {target(rule) for rule in rules if rule[1] == DNAT and any(word.startswith(mark) for word in rule)}
+    if not any(rule[1] == DNAT and target(rule) not in gone for rule in rules):
+        gone |= {chain for chain in chains if chain.startswith(HOSTPORT)}
+    delete = [["-D", *rule[1:]] for rule in rules if target(rule) in gone and rule[1] not in gone]
+    present = [chain for chain in chains if chain in gone]
+    return delete + [["-F", chain] for chain in present] + [["-X", chain] for chain in present]
+
+
+def target(rule: list[str]) -> str:
+    """The target of a rule: a chain or a verdict."""
+    return rule[rule.index("-j") + 1] if "-j" in rule[:-1] else ""
+
+
+def run(*command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    """The result of a command; code 127 if it is not installed, 124 if it takes too long."""
+    try:
+        return subprocess.run(
+            command, input=stdin, capture_output=True, text=True, check=False, timeout=COMMAND_SECONDS
+        )
+    except subprocess.TimeoutExpired as error:
+        return subprocess.CompletedProcess(command, 124, "", str(error))
+    except FileNotFoundError as error:
+        return subprocess.CompletedProcess(command, 127, "", str(error))

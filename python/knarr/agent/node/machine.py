@@ -1,0 +1,111 @@
+"""The machine's resources, and how much of them pods may use.
+
+    capacity - system_reserved                       the limit of the cgroup that holds all pods
+    capacity - system_reserved - eviction threshold  allocatable: what pods may request
+
+Source: Kubernetes, pkg/kubelet/cm/node_container_manager_linux.go.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from knarr.kits.quantity import amount, milli, whole
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from .pressure import MEMORY, THRESHOLDS, binary, needed
+
+HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
+
+
+@dataclass(frozen=True)
+class Machine:
+    """Measurements of the machine: bytes and counts."""
+
+    cpus: int
+    memory: int
+    memory_available: int
+    disk: int
+    disk_available: int
+    pids: int
+    pids_max: int
+
+
+def measure(folder: Path) -> Machine:
+    """folder: on the disk that holds the pods."""
+    meminfo = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
+    disk = os.statvfs(folder)
+    return Machine(
+        cpus=os.cpu_count() or 1,
+        memory=int(meminfo["MemTotal"].split()[0]) << 10,
+        memory_available=int(meminfo["MemAvailable"].split()[0]) << 10,
+        disk=disk.f_blocks * disk.f_frsize,
+        disk_available=disk.f_bavail * disk.f_frsize,
+        pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
+        pids_max=int(Path("/proc/sys/kernel/pid_max").read_text()),
+    )
+
+
+@cache
+def huge_page_resources(directory: Path = HUGE_PAGES) -> tuple[str, ...]:
+    """The resource names of the kernel's huge page sizes. They depend on the processor and the base page size."""
+    sizes = (int(path.name.removeprefix("hugepages-").removesuffix("kB")) for path in directory.glob("hugepages-*kB"))
+    return tuple(sorted(f"hugepages-{binary(size << 10)}" for size in sizes))
+
+
+def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
+    return {
+        "cpu": str(machine.cpus),
+        "memory": f"{machine.memory >> 10}Ki",
+        "ephemeral-storage": f"{machine.disk >> 10}Ki",
+        **dict.fromkeys(huge_page_resources(), "0"),  # none are offered to pods
+        "pods": str(max_pods),
+    }
+
+
+def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
+    """What must change in a Node's allocatable to match the extended resources that an administrator has put into its
+    capacity. None removes one."""
+    total, offered = status.get("capacity") or {}, status.get("allocatable") or {}
+    extended = (name for name in {*total, *offered} if "/" in name and "kubernetes.io/" not in name)
+    return {name: total.get(name) for name in extended if total.get(name) != offered.get(name)}
+
+
+def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:
+    """Capacity less system_reserved, by resource: millicores, bytes and process ids."""
+    reserved = config.system_reserved
+    return {
+        "cpu": machine.cpus * 1000 - milli(amount(reserved, "cpu")),
+        "memory": machine.memory - whole(amount(reserved, "memory")),
+        "ephemeral-storage": machine.disk - whole(amount(reserved, "ephemeral-storage")),
+        "pid": machine.pids_max - whole(amount(reserved, "pid")),
+    }
+
+
+def check_reserved(machine: Machine, config: AgentConfig) -> None:
+    """Raises AgentError if a reservation leaves nothing for pods."""
+    for name, left in unreserved(machine, config).items():
+        if left <= 0 and name in config.system_reserved:
+            raise AgentError(
+                f"system-reserved {name}={config.system_reserved[name]} leaves nothing for pods on this machine",
+                "reserve less than the machine has",
+            )
+
+
+def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
+    left = unreserved(machine, config)
+    thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
+    margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
+    memory = left["memory"] - needed(margin, machine.memory)
+    disk = left["ephemeral-storage"] - needed(thresholds.get("nodefs.available", "0"), machine.disk)
+    return capacity(machine, config.max_pods) | {
+        "cpu": f"{left['cpu']}m" if left["cpu"] % 1000 else str(left["cpu"] // 1000),
+        "memory": f"{max(memory, 0) >> 10}Ki",
+        "ephemeral-storage": str(max(disk, 0)),
+    }

@@ -1,0 +1,60 @@
+"""Connects the agent's pods with the node's network (knarr.network): Services, DNS, routes and policies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from knarr.client.protocol import Client
+from knarr.network.node import LocalPod, NetworkConfig, NetworkError, NodeNetwork
+
+from ..config import AgentConfig
+from ..events import NodeRecorder
+from ..pods.container_start import StartFailed
+from ..pods.status import CREATING
+from ..pods.worker import PodWorker
+
+
+class Networking:
+    """client: that of the service proxy's user. workers: the agent's, by pod uid."""
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        client: Client,
+        recorder: NodeRecorder,
+        pod_cidrs: Callable[[], Sequence[str]],
+        workers: Mapping[str, PodWorker],
+        own_node: Callable[[], Mapping[str, Any]],
+    ) -> None:
+        self._recorder, self._workers = recorder, workers
+        settings = NetworkConfig(
+            node_name=config.node_name,
+            cluster_cidr=config.cluster_cidr,
+            bridge=config.bridge,
+            own_network=config.own_network,
+            pod_routing=config.pod_routing,
+            cluster_domain=config.cluster_domain,
+            resolv_conf=config.resolv_conf,
+            cni_dir=config.cni_dir,
+            cni_bin_dirs=config.cni_bin_dirs,
+            dns_address=config.dns_address,
+            api_address=config.api_address,
+        )
+        self._network = NodeNetwork(
+            settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods, own_node=own_node
+        )
+
+    def _pods(self) -> list[LocalPod]:
+        return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
+
+    async def run(self) -> None:
+        await self._network.run()
+
+    async def secure_pod(self, uid: str) -> None:
+        """Wait until the pod's NetworkPolicies are in force. Raises StartFailed."""
+        try:
+            await self._network.secure_pod(uid, new=not self._workers[uid].containers)
+        except NetworkError as error:
+            self._recorder.pod(self._workers[uid].pod, "Warning", "NetworkNotReady", str(error))
+            raise StartFailed(CREATING, str(error)) from None

@@ -1,0 +1,63 @@
+"""Removes the pods of a node whose data directory was deleted. No runtime knows their sandboxes any more.
+
+They are found by what is still running: shims by the socket in their command line, the pods' processes by their
+cgroup, and the pods' network namespaces by the bridge that they are attached to.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import time
+
+from knarr.kits import tree
+from knarr.kits.process import running
+from knarr.network.links import ip, ip_json, links
+
+from ..config import AgentConfig
+from ..daemons.containerd import Containerd
+from ..daemons.docker import remove_lost
+from ..host.cgroups import Cgroups
+from ..runtime import RuntimeCallError
+from . import leftovers
+from .teardown import remove_folders
+
+log = logging.getLogger(__name__)
+
+UNPLUG_SECONDS_MAX = 5.0
+"""The kernel destroys a namespace and its links in the background."""
+
+
+def end(config: AgentConfig, node: str) -> None:
+    """Remove everything of the node from this machine and from its network namespace. Blocks. Raises OSError.
+
+    node: the id of the node. Its name is lost with the data, so the id cannot be computed from it.
+    """
+    own = Containerd(config)
+    for process in running(b"--config", os.fsencode(own.config_file)):
+        process.signal(signal.SIGKILL)
+    own.end_shims()
+    try:
+        remove_lost(node)
+    except RuntimeCallError as error:
+        log.warning("could not remove containers from Docker: error=%s", error)
+    Cgroups.detect().remove_node(node)
+    for name in pods_namespaces(config.bridge):
+        ip("netns", "delete", name, tolerate="No such file")
+    end_at = time.monotonic() + UNPLUG_SECONDS_MAX
+    while links("show", "master", config.bridge) and time.monotonic() < end_at:
+        time.sleep(0.05)
+    leftovers.remove(config)
+    remove_folders(config)
+    try:
+        tree.remove(config.data_dir / "agent")
+    except OSError as error:
+        log.warning("could not remove the agent's directory: error=%s", error)
+
+
+def pods_namespaces(bridge: str) -> set[str]:
+    """The names of the network namespaces that are attached to the bridge. Links show only their numbers; this finds
+    the names."""
+    numbers = {link.get("link_netnsid") for link in links("show", "master", bridge)}
+    return {known["name"] for known in ip_json("netns", "list-id") if known["nsid"] in numbers and "name" in known}

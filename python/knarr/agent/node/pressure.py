@@ -1,0 +1,172 @@
+"""Node pressure: when memory, disk or process ids are short, and which pods are evicted first. Pure.
+
+The thresholds are a kubelet's defaults, plus 5 % for process ids, for which a kubelet has no default. Source:
+Kubernetes 1.34, pkg/kubelet/eviction/helpers.go, eviction_manager.go,
+pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from knarr.kits.quantity import amount, quantity, whole
+from knarr.pods import Placement, pod_total, qos_class
+
+from ..pods.observed import Rejection
+
+MEMORY, PIDS = "memory.available", "pid.available"
+THRESHOLDS: Final[Mapping[str, str]] = {
+    MEMORY: "100Mi",
+    "nodefs.available": "10%",
+    "nodefs.inodesFree": "5%",
+    "imagefs.available": "15%",
+    "imagefs.inodesFree": "5%",
+    PIDS: "5%",
+}
+MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure", "PIDPressure"
+_CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
+_RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
+CRITICAL_PRIORITY = 2_000_000_000
+MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
+TRANSITION_SECONDS = 300.0
+"""How long a pressure is reported after it has ended."""
+
+
+class Seen(NamedTuple):
+    """The measured value of a signal: bytes or counts."""
+
+    available: int
+    capacity: int
+
+
+def needed(threshold: str, capacity: int) -> int:
+    """The threshold as a number. It is a quantity or a percentage of the capacity."""
+    if threshold.endswith("%"):
+        return int(capacity * float(threshold[:-1]) / 100)
+    return whole(quantity(threshold))
+
+
+def met(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
+    """Signals below their thresholds. Memory comes first, because it is handled first."""
+    found = [s for s, t in thresholds.items() if s in seen and seen[s].available < needed(t, seen[s].capacity)]
+    return sorted(found, key=lambda signal: signal != MEMORY)
+
+
+def condition(signal: str) -> str:
+    return _CONDITIONS.get(signal, DISK_PRESSURE)
+
+
+def resource(signal: str) -> str:
+    return _RESOURCES.get(signal, "ephemeral-storage")
+
+
+def is_critical(pod: Mapping[str, Any]) -> bool:
+    """Whether the node must never evict the pod. There are no static pods here, whatever an annotation claims."""
+    return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
+
+
+def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
+    """Why a node under pressure does not start this pod, or None."""
+    if not pressures or is_critical(pod):
+        return None
+    if list(pressures) == [MEMORY_PRESSURE] and (
+        qos_class(pod["spec"]) != "BestEffort" or Placement(pod["spec"]).tolerates([MEMORY_TAINT], "NoSchedule")
+    ):
+        return None
+    return Rejection("Evicted", f"The node had condition: [{' '.join(pressures)}]. ")
+
+
+@dataclass(frozen=True)
+class Usage:
+    """Usage of a running pod: memory and disk by container, disk of its volumes (all in bytes), number of processes."""
+
+    pod: Mapping[str, Any]
+    memory: Mapping[str, int] = field(default_factory=dict)
+    disk: Mapping[str, int] = field(default_factory=dict)
+    volumes: int = 0
+    processes: int = 0
+
+    @property
+    def total_disk(self) -> int:
+        return sum(self.disk.values()) + self.volumes
+
+
+def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
+    """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
+    are not counted per pod: disk usage stands for them."""
+
+    def order(usage: Usage) -> tuple[bool, int, int]:
+        priority = usage.pod["spec"].get("priority") or 0
+        if signal == PIDS:
+            return False, priority, -usage.processes
+        name = "memory" if signal == MEMORY else "ephemeral-storage"
+        used = sum(usage.memory.values()) if signal == MEMORY else usage.total_disk
+        over = used - pod_total(usage.pod["spec"], "requests")[name]
+        return over <= 0, priority, -over
+
+    return sorted(pods, key=order)
+
+
+def binary(value: int) -> str:
+    """Bytes as a quantity: 100Mi."""
+    for suffix in ("", "Ki", "Mi", "Gi", "Ti"):
+        if value % 1024 or not value:
+            return f"{value}{suffix}"
+        value //= 1024
+    return f"{value}Pi"
+
+
+def message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
+    """The message of an eviction."""
+    name = resource(signal)
+    available, capacity = seen[signal]
+    text = f"The node was low on resource: {name}. "
+    text += f"Threshold quantity: {binary(needed(thresholds[signal], capacity))}, available: {binary(available)}. "
+    used = {"memory": usage.memory, "ephemeral-storage": usage.disk}.get(name, {})
+    for container in (*usage.pod["spec"]["containers"], *(usage.pod["spec"].get("initContainers") or ())):
+        requests = (container.get("resources") or {}).get("requests") or {}
+        if (has := used.get(container["name"], 0)) > whole(amount(requests, name)):
+            asked = requests.get(name, "0")
+            text += f"Container {container['name']} was using {binary(has)}, request is {asked}, "
+            text += f"has larger consumption of {name}. "
+    return text
+
+
+def over_limit(usage: Usage) -> str:
+    """Why a pod exceeds its ephemeral-storage limits, or ""."""
+    limits = {
+        c["name"]: c["resources"]["limits"]["ephemeral-storage"]
+        for c in usage.pod["spec"]["containers"]
+        if "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {})
+    }
+    total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
+    if limits and len(limits) == len(usage.pod["spec"]["containers"]) and usage.total_disk > total:
+        return f"Pod ephemeral local storage usage exceeds the total limit of containers {binary(total)}. "
+    for name, limit in limits.items():
+        if 0 < whole(quantity(limit)) < usage.disk.get(name, 0):
+            return f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
+    return ""
+
+
+def limits_disk(pod: Mapping[str, Any]) -> bool:
+    """Whether a container has an ephemeral-storage limit."""
+    return any(
+        "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {}) for c in pod["spec"]["containers"]
+    )
+
+
+class Pressures:
+    """The pressure conditions of the node. Each is reported for five more minutes after it has ended."""
+
+    def __init__(self) -> None:
+        self._seen: dict[str, float] = {}
+        self.now: tuple[str, ...] = ()
+
+    def observe(self, signals: Iterable[str], now: float) -> bool:
+        """now: seconds. Returns whether the conditions have changed."""
+        self._seen |= dict.fromkeys(map(condition, signals), now)
+        self._seen = {name: at for name, at in self._seen.items() if now - at < TRANSITION_SECONDS}
+        before, self.now = self.now, tuple(sorted(self._seen))
+        return before != self.now

@@ -1,0 +1,80 @@
+"""Weights and limits of the cgroups above the pods: one for all pods, and one for each lower QoS class.
+
+Guaranteed pods compete with the two class groups. So that every pod gets the CPU it requested, the Burstable group
+weighs as much as its pods together, and the BestEffort group as little as possible.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from knarr.kits.tasks import Latch, report_failure, report_healthy
+from knarr.pods import pod_total
+
+from ..host.cgroups import Cgroups, class_path, missing_controller, root_path
+from ..pods.resources import SHARES_MIN, qos_class, shares
+from ..runtime import CgroupDriver, Limits
+
+SYNC_SECONDS = 10.0
+BATCH_SECONDS = 0.5
+"""Pods that arrive within this time cause one update."""
+
+Settings = tuple[Limits, int | None]
+"""A group's limits, and its number of process ids."""
+
+
+class QosGroups:
+    """unreserved(): what all pods together may use (machine.unreserved). pods(): those that have not ended."""
+
+    def __init__(
+        self,
+        cgroups: Cgroups,
+        instance: str,
+        driver: CgroupDriver,
+        unreserved: Callable[[], Mapping[str, int]],
+        pods: Callable[[], Iterable[Mapping[str, Any]]],
+        limit_pids: bool = False,
+    ) -> None:
+        self._cgroups, self._instance, self._driver = cgroups, instance, driver
+        self._unreserved, self._pods, self._limit_pids = unreserved, pods, limit_pids
+        self._applied: dict[str, Settings] = {}
+        self.changed = Latch()
+
+    def _desired(self) -> dict[str, Settings]:
+        instance, driver, total = self._instance, self._driver, self._unreserved()
+        burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self._pods() if qos_class(p) == "Burstable")
+        memory = total["memory"] if self._cgroups.has("memory") else 0
+        everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), total["pid"] if self._limit_pids else None
+        return {
+            root_path(instance, driver): everything,
+            class_path(instance, "Guaranteed", driver): everything,
+            class_path(instance, "Burstable", driver): (Limits(cpu_shares=shares(burstable)), None),
+            class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
+        }
+
+    async def prepare(self) -> None:
+        """Create the top group before any pod: its files show what the kernel supports. Raises OSError."""
+        path = root_path(self._instance, self._driver)
+        await self._apply(path, self._desired()[path])
+
+    async def sync(self) -> None:
+        """Create the groups and write what has changed. Raises OSError."""
+        for path, settings in self._desired().items():
+            await self._apply(path, settings)
+
+    async def _apply(self, path: str, settings: Settings) -> None:
+        if self._applied.get(path) != settings:
+            await asyncio.to_thread(self._cgroups.create, path, *settings)
+            self._applied[path] = settings
+
+    async def run(self) -> None:
+        while True:
+            await self.sync()
+            if missing := [name for name in ("cpu", "memory") if not self._cgroups.has(name)]:
+                report_failure(missing_controller(missing[0]))
+            else:
+                report_healthy()
+            await asyncio.sleep(BATCH_SECONDS)
+            await self.changed.wait(SYNC_SECONDS)

@@ -1,0 +1,58 @@
+"""Stops a node's pods because the host shuts down. They keep their objects and volumes, and run again after boot.
+
+Nothing here depends on the API server, which may be gone already.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from ..pods.podspec import AGENT, POD_GRACE
+from ..pods.worker import PodWorker
+from ..runtime import ContainerState, Runtime, RuntimeCallError
+from .pressure import is_critical
+
+log = logging.getLogger(__name__)
+
+GRACE_SECONDS_MAX, CRITICAL_GRACE_SECONDS_MAX = 420, 90
+"""For the two rounds. With their margins they fit into the ten minutes that the supervisor waits."""
+MARGIN_SECONDS = 20
+"""For the runtime to kill what is left and to release the pods' addresses."""
+REPORT_SECONDS = 5.0
+
+
+async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
+    """Critical pods stop in a second round, because the others may need them until they end."""
+    for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
+        stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
+        await _wait("pods to stop", stops, grace + MARGIN_SECONDS)
+    await _wait("the API server to accept statuses", {w.name: w.reported() for w in workers()}, REPORT_SECONDS)
+
+
+async def stop_containers(runtime: Runtime, instance: str) -> None:
+    """For an agent that has not yet read its pods: the containers know their grace periods, but not their hooks."""
+    try:
+        containers = await runtime.containers({AGENT: instance})
+    except RuntimeCallError as error:
+        log.warning("could not list the containers to stop: error=%s", error)
+        return
+    stops = {
+        c.id: runtime.stop_container(c.id, min(int(c.annotations.get(POD_GRACE, "30")), GRACE_SECONDS_MAX))
+        for c in containers
+        if c.state is ContainerState.RUNNING
+    }
+    await _wait("containers to stop", stops, GRACE_SECONDS_MAX + MARGIN_SECONDS)
+
+
+async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
+    async def one(name: str, wait: Awaitable[None]) -> None:
+        try:
+            await asyncio.wait_for(wait, seconds)
+        except TimeoutError:
+            log.warning("gave up waiting for %s: name=%s seconds=%d", what, name, seconds)
+        except RuntimeCallError as error:
+            log.warning("gave up waiting for %s: name=%s error=%s", what, name, error)
+
+    await asyncio.gather(*(one(name, wait) for name, wait in waits.items()))

@@ -1,0 +1,488 @@
+"""The Node object: registration, status and Lease. `describe` and `conditions` are pure; `NodeStatus` sends the
+updates.
+
+Source: Kubernetes 1.34, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import platform
+import socket
+import time
+from collections.abc import Callable, Collection, Mapping
+from pathlib import Path
+from typing import Any
+
+from knarr.client import AlreadyExists, ApiError, Conflict, Invalid, NotFound, Resource
+from knarr.client.protocol import Client
+from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
+
+from ..config import LEVEL, AgentConfig
+from ..host import cni
+from ..pods.observed import timestamp
+from ..pods.status_reporter import revision
+from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
+from .machine import Machine as Machine
+from .machine import allocatable, capacity, extended_changes, measure
+from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
+from .used_ports import ANNOTATION
+
+log = logging.getLogger(__name__)
+
+VOLUMES = "knarr.dev/volumes"
+"""The annotation with the folder for volumes of the class `local-path`."""
+NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
+LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
+LEASE_NAMESPACE = "kube-node-lease"
+LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
+STATUS_PERIOD_SECONDS = 10.0
+REPORT_PERIOD_SECONDS = 300.0
+"""An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""
+NOT_READY_POLL_SECONDS = 0.2
+RUNTIME_SECONDS = 30.0
+"""A runtime that takes longer to report its status is down."""
+IMAGES_MAX = 50
+"""Loaded images are listed even beyond this, because `knarr image load` waits for them."""
+TASKS_FAILING = "TasksFailing"
+STATUS_TASK = "node-status"
+FAILURES_SHOWN_MAX, REASON_LENGTH_MAX = 10, 500
+NOT_READY_TAINT = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
+_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def _read(path: str) -> str:
+    try:
+        return Path(path).read_text().strip()
+    except OSError:
+        return ""
+
+
+def node_info(runtime: RuntimeInfo) -> dict[str, str]:
+    release = dict(line.split("=", 1) for line in _read("/etc/os-release").splitlines() if "=" in line)
+    machine_id = _read("/etc/machine-id")
+    return {
+        "machineID": machine_id,
+        "systemUUID": _read("/sys/class/dmi/id/product_uuid") or machine_id,
+        "bootID": _read("/proc/sys/kernel/random/boot_id"),
+        "kernelVersion": platform.release(),
+        "osImage": release.get("PRETTY_NAME", "Linux").strip('"'),
+        "containerRuntimeVersion": f"{runtime.name}://{runtime.version}",
+        "kubeletVersion": LEVEL,
+        "kubeProxyVersion": "",
+        "operatingSystem": "linux",
+        "architecture": architecture(),
+    }
+
+
+def architecture() -> str:
+    return _ARCHITECTURES.get(platform.machine(), platform.machine())
+
+
+def labels(config: AgentConfig) -> dict[str, str]:
+    base = {
+        "kubernetes.io/hostname": config.node_name,
+        "kubernetes.io/os": "linux",
+        "kubernetes.io/arch": architecture(),
+        "beta.kubernetes.io/os": "linux",
+        "beta.kubernetes.io/arch": architecture(),
+    }
+    return base | dict(config.labels)
+
+
+def conditions(pressures: Collection[str], not_ready: str) -> list[dict[str, str]]:
+    """The four, without times. pressures: those of them that the node is under. not_ready: why pods cannot run here, or
+    ""."""
+    pressure, disk, pids = (name in pressures for name in (MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE))
+
+    def one(kind: str, status: bool, reason: str, message: str) -> dict[str, str]:
+        return {"type": kind, "status": str(status), "reason": reason, "message": message}
+
+    return [
+        one("MemoryPressure", pressure, "KubeletHasInsufficientMemory", "kubelet has insufficient memory available")
+        if pressure
+        else one("MemoryPressure", False, "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
+        one("DiskPressure", disk, "KubeletHasDiskPressure", "kubelet has disk pressure")
+        if disk
+        else one("DiskPressure", False, "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+        one("PIDPressure", pids, "KubeletHasInsufficientPID", "kubelet has insufficient PID available")
+        if pids
+        else one("PIDPressure", False, "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+        one("Ready", False, "KubeletNotReady", not_ready)
+        if not_ready
+        else one("Ready", True, "KubeletReady", "kubelet is posting ready status"),
+    ]
+
+
+def describe_failures(failures: Mapping[str, TaskFailure]) -> str:
+    """Names and reasons for a condition's message, critical tasks first."""
+    names = sorted(failures, key=lambda name: (not failures[name].critical, name))
+    shown = [f"{name}: {failures[name].reason[:REASON_LENGTH_MAX]}" for name in names[:FAILURES_SHOWN_MAX]]
+    if len(names) > len(shown):
+        shown.append(f"and {len(names) - len(shown)} more")
+    return "; ".join(shown)
+
+
+def tasks_condition(failures: Mapping[str, TaskFailure]) -> dict[str, str]:
+    return {
+        "type": TASKS_FAILING,
+        "status": str(bool(failures)),
+        "reason": "TaskFailed" if failures else "TasksRunning",
+        "message": describe_failures(failures) or "all background tasks are running",
+    }
+
+
+def timed(fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool) -> list[dict[str, Any]]:
+    """Conditions with their times: a new transition time only if the status changed, and a new heartbeat only if it is
+    due."""
+    before = {c["type"]: c for c in old}
+    made = []
+    for condition in fresh:
+        last = before.get(condition["type"], {})
+        same = last.get("status") == condition["status"]
+        unchanged = same and last.get("reason") == condition["reason"] and last.get("message") == condition["message"]
+        made.append(
+            {
+                **condition,
+                "lastTransitionTime": last["lastTransitionTime"] if same else now,
+                "lastHeartbeatTime": last["lastHeartbeatTime"] if unchanged and not heartbeat else now,
+            }
+        )
+    return made
+
+
+def pod_cidrs(node: Mapping[str, Any]) -> tuple[str, ...]:
+    """The ranges of pod addresses that are assigned to a Node."""
+    spec = node.get("spec") or {}
+    return tuple(spec.get("podCIDRs") or ([spec["podCIDR"]] if spec.get("podCIDR") else []))
+
+
+class NodeStatus:
+    """network_missing(): why the pod network is missing, or "" (called at each check). runtime: set once it runs. The
+    node registers before that, to get its range of pod addresses in the meantime."""
+
+    def __init__(self, client: Client, config: AgentConfig, network_missing: Callable[[], str]) -> None:
+        self._client, self._config = client, config
+        self._network_missing = network_missing
+        self.runtime: Runtime | None = None
+        self.pressures: Callable[[], Collection[str]] = tuple
+        self.listening: Callable[[], str] = str
+        self._look = asyncio.Event()
+        self.health = TaskHealth(self.look)
+        self.shutting_down = False
+        self._loaded: Mapping[str, str] = {}
+        # The ranges that running pods have addresses from. A new Node requests them.
+        self._had = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
+        self._deleted = False
+        self._reported = 0.0
+        self._lease: dict[str, Any] | None = None
+        self.node: dict[str, Any] = {}
+        self.ready = asyncio.Event()
+        self.registered = asyncio.Event()
+        self.machine = measure(config.data_dir)
+
+    def allocatable(self) -> Mapping[str, str]:
+        return allocatable(self.machine, self._config)
+
+    def seen(self, node: dict[str, Any]) -> None:
+        """The object in the API, as of now or a moment ago."""
+        if revision(node) >= revision(self.node):
+            self.node = node
+            self._deleted = False
+
+    def gone(self) -> None:
+        """Somebody deleted the object. It returns when the agent restarts or somebody creates it."""
+        if not self._deleted:
+            log.warning("the Node was deleted: name=%s; restart the agent to register it again", self._config.node_name)
+        self._deleted = True
+        self._lease = None
+
+    def pod_ranges(self) -> tuple[str, ...]:
+        """The ranges of this node's pods: the configured one, or those of the Node."""
+        return (self._config.pod_cidr,) if self._config.pod_cidr else pod_cidrs(self.node)
+
+    def lacks_range(self) -> bool:
+        """Whether the cluster had no range of pod addresses left for this node."""
+        return self._config.own_network and self.registered.is_set() and not self.pod_ranges()
+
+    async def read(self) -> None:
+        """Fetch the object. If the server does not respond, the known state stays."""
+        try:
+            self.seen(await self._client.get(NODES, self._config.node_name))
+        except ApiError as error:
+            log.warning("could not read the Node: error=%s", error)
+
+    async def _status(self, heartbeat: bool) -> dict[str, Any]:
+        config = self._config
+        self.machine = measure(config.data_dir)
+        not_ready = self._network_missing()
+        images: list[Image] = []
+        info = RuntimeInfo("unknown", "unknown", ready=False)
+        if self.runtime is None:
+            not_ready = "container runtime is down: it is starting"
+        else:
+            try:
+                async with asyncio.timeout(RUNTIME_SECONDS):
+                    info = await self.runtime.info()
+                    images = sorted(await self.runtime.images(), key=self._rank)[: max(IMAGES_MAX, len(self._loaded))]
+                if not info.ready:
+                    not_ready = f"container runtime is not ready: {info.message}"
+                elif not info.network_ready and not not_ready:
+                    not_ready = f"container runtime network not ready: {info.message}"
+            except RuntimeCallError as error:
+                not_ready = f"container runtime is down: {error}"
+            except TimeoutError:
+                not_ready = f"container runtime is down: no response within {RUNTIME_SECONDS:g} s"
+        known = (self.node.get("status") or {}).get("nodeInfo")
+        described = known if info.name == "unknown" and known else node_info(info)
+        status: dict[str, Any] = {
+            "capacity": capacity(self.machine, config.max_pods),
+            "allocatable": {**self.allocatable(), **extended_changes(self.node.get("status") or {})},
+            "addresses": [
+                {"type": "InternalIP", "address": config.node_ip},
+                {"type": "Hostname", "address": config.node_name},
+            ],
+            "nodeInfo": described,
+            "conditions": self._conditions(not_ready, heartbeat),
+            "images": [
+                {"names": self._names(image), "sizeBytes": image.size}
+                for image in images
+                if image.tags or image.digests
+            ],
+        }
+        if config.port:
+            status["daemonEndpoints"] = {"kubeletEndpoint": {"Port": config.port}}
+        return status
+
+    def _agent_problem(self) -> str:
+        """Why the agent itself cannot run pods, or ""."""
+        if self.shutting_down:
+            return "node is shutting down"
+        return describe_failures({name: each for name, each in self.health.failures.items() if each.critical})
+
+    def _conditions(self, runtime_problem: str, heartbeat: bool) -> list[dict[str, Any]]:
+        old = (self.node.get("status") or {}).get("conditions") or []
+        fresh = conditions(self.pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
+        # A node on which nothing ever failed has exactly a kubelet's conditions.
+        if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
+            fresh.insert(-1, tasks_condition(self.health.failures))
+        return timed(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
+
+    async def report_problem(self) -> None:
+        """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
+        name, body = self._config.node_name, {"status": {"conditions": self._conditions("", heartbeat=False)}}
+        try:
+            self.node = await self._client.patch(NODES, name, body, type="strategic", subresource="status")
+        except ApiError as error:
+            log.warning("could not update the node status: error=%s", error)
+
+    def _rank(self, image: Image) -> tuple[bool, int]:
+        """The largest first, but before those the ones that somebody waits for."""
+        return self._loaded.keys().isdisjoint(image.tags), -image.size
+
+    def _names(self, image: Image) -> list[str]:
+        loaded = [self._loaded[tag] for tag in image.tags if tag in self._loaded]
+        return list(dict.fromkeys([*image.digests, *loaded, *image.tags]))
+
+    def look(self) -> None:
+        """There is something to tell now."""
+        self._look.set()
+
+    @property
+    def loaded(self) -> Collection[str]:
+        """Names of images that the cluster gave this node."""
+        return self._loaded.keys()
+
+    async def tell_loaded(self, references: Mapping[str, str]) -> None:
+        """The images that the cluster loaded onto this node: their names by digest, by tag."""
+        if references != self._loaded:
+            self._loaded = references
+            try:
+                await self._report(heartbeat=False)
+            except ApiError as error:  # the next check reports it
+                log.warning("could not update the node status: error=%s", error)
+
+    async def register(self) -> None:
+        """Create the Node, or take over the one of an earlier run. Waits for the server as long as necessary."""
+        while True:
+            try:
+                await self._register()
+                self.registered.set()
+                return
+            except ApiError as error:
+                log.warning("could not register the node: error=%s", error)
+                if self._had and isinstance(error, Invalid):
+                    self._had = ()  # it is another's by now
+                    continue
+                await asyncio.sleep(1.0)
+
+    async def _register(self) -> None:
+        config = self._config
+        try:
+            self.node = await self._client.get(NODES, config.node_name)
+        except NotFound:
+            status = await self._status(heartbeat=True)
+            body: dict[str, Any] = {
+                "apiVersion": "v1",
+                "kind": "Node",
+                "metadata": {
+                    "name": config.node_name,
+                    "labels": labels(config),
+                    "annotations": {
+                        "volumes.kubernetes.io/controller-managed-attach-detach": "true",
+                        VOLUMES: str(config.volumes_dir.resolve()),
+                    },
+                },
+                "status": status,
+            }
+            spec: dict[str, Any] = {"taints": [dict(taint) for taint in config.taints]}
+            if not _is_ready(status):
+                spec["taints"].append(NOT_READY_TAINT)
+            body["spec"] = spec | self._range()
+            try:
+                self.node = await self._client.create(NODES, body)
+                if self.runtime is not None:
+                    self._seen(status)
+                return
+            except AlreadyExists:
+                self.node = await self._client.get(NODES, config.node_name)
+        wanted = labels(config)
+        have = self.node["metadata"].get("labels") or {}
+        patch: dict[str, Any] = {}
+        folder = str(config.volumes_dir.resolve())
+        told = self.node["metadata"].get("annotations") or {}
+        if any(have.get(k) != v for k, v in wanted.items()) or told.get(VOLUMES) != folder:
+            patch["metadata"] = {"labels": wanted, "annotations": {VOLUMES: folder}}
+        if self._had and not pod_cidrs(self.node):
+            patch["spec"] = self._range()
+        if patch:
+            self.node = await self._client.patch(NODES, config.node_name, patch)
+
+    def _range(self) -> dict[str, Any]:
+        return {"podCIDR": self._had[0], "podCIDRs": list(self._had)} if self._had else {}
+
+    async def begin(self) -> None:
+        """Report the node's status now that its runtime is running, unless the registration already did."""
+        while not self._reported:
+            try:
+                await self._report(heartbeat=True)
+            except ApiError as error:
+                log.warning("could not update the node status: error=%s", error)
+                await asyncio.sleep(1.0)
+
+    def _seen(self, status: dict[str, Any]) -> None:
+        self._reported = time.monotonic()
+        if _is_ready(status):
+            self.ready.set()
+        else:
+            self.ready.clear()
+
+    async def _report(self, heartbeat: bool) -> None:
+        due = heartbeat or time.monotonic() - self._reported > REPORT_PERIOD_SECONDS
+        status = await self._status(due)
+        old = self.node.get("status") or {}
+        patch = {k: v for k, v in status.items() if old.get(k) != v}
+        if not due and _told(old.get("conditions") or [], status["conditions"]):
+            patch.pop("conditions", None)
+        told = {ANNOTATION: self.listening()}
+        more = {} if told.items() <= self._annotations.items() else {"metadata": {"annotations": told}}
+        # The server prints quantities in its own form; what only differs in form is not told again and again.
+        if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._same_amounts(old, patch):
+            return
+        if patch or more:
+            name, body = self._config.node_name, {"status": patch, **more}
+            self.node = await self._client.patch(NODES, name, body, type="strategic", subresource="status")
+        self._seen(status)
+
+    @property
+    def _annotations(self) -> dict[str, str]:
+        """The Node's; one that says nothing is as good as none."""
+        return {ANNOTATION: "", **(self.node["metadata"].get("annotations") or {})}
+
+    @staticmethod
+    def _same_amounts(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
+        from knarr.kits.quantity import quantity
+
+        return all(
+            value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
+            for part, values in patch.items()
+            for name, value in values.items()
+        )
+
+    async def run_status(self) -> None:
+        """Check the machine regularly, and more often while the node is not ready."""
+        if STATUS_TASK in self.health.failures:
+            await self.report_problem()
+            self.look()
+        while True:
+            # Each write of a Node without a range requests one.
+            lacks = self.lacks_range()
+            soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS):
+                    await self._look.wait()
+            self._look.clear()
+            try:
+                await self._report(heartbeat=lacks)
+                report_healthy()
+            except NotFound:
+                self.gone()
+            except ApiError as error:
+                log.warning("could not update the node status: error=%s", error)
+                await asyncio.sleep(STATUS_PERIOD_SECONDS)
+
+    async def run_lease(self) -> None:
+        await self.registered.wait()
+        while True:
+            if self._deleted:
+                await asyncio.sleep(LEASE_PERIOD_SECONDS)
+                continue
+            try:
+                await self._renew()
+            except (NotFound, Conflict, AlreadyExists):
+                # Somebody else has changed it: read it again and renew immediately.
+                self._lease = None
+                await asyncio.sleep(0.2)
+                continue
+            except ApiError as error:
+                log.warning("could not renew the lease: error=%s", error)
+                await asyncio.sleep(LEASE_PERIOD_SECONDS / 5)
+                continue
+            await asyncio.sleep(LEASE_PERIOD_SECONDS)
+
+    async def _renew(self) -> None:
+        name = self._config.node_name
+        now = time.time_ns() // 1000
+        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(now // 1_000_000)) + f".{now % 1_000_000:06d}Z"
+        spec = {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": stamp}
+        owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": self.node["metadata"]["uid"]}
+        if self._lease is None:
+            try:
+                self._lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
+            except NotFound:
+                metadata = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
+                body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec}
+                self._lease = await self._client.create(LEASES, body, LEASE_NAMESPACE)
+                return
+        # a Lease that was created when this host joined has no owner yet
+        metadata = {"ownerReferences": [owner], **self._lease["metadata"]}
+        metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
+        body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
+        self._lease = await self._client.update(LEASES, name, body, LEASE_NAMESPACE)
+
+
+def _told(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
+    """Whether everything wanted is present. Conditions from others may exist as well."""
+    by_type = {c["type"]: c for c in there}
+    return all(by_type.get(c["type"]) == c for c in wanted)
+
+
+def _is_ready(status: Mapping[str, Any]) -> bool:
+    return any(c["type"] == "Ready" and c["status"] == "True" for c in status["conditions"])
+
+
+def default_node_name() -> str:
+    """The machine's name in the form of a Node's name: lower case."""
+    return socket.gethostname().lower()

@@ -1,0 +1,118 @@
+"""Removes everything that this agent created on the node. Works without a running agent or API server."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import shutil
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from knarr.kits import tree
+
+from ..config import AgentConfig, instance_id
+from ..daemons.containerd import Containerd
+from ..host import kubelet_directories, mounts
+from ..host.cgroups import Cgroups
+from ..images import registries
+from ..log_store.collector import collect_last_lines
+from ..pods.podspec import AGENT
+from ..runtime import Runtime, RuntimeCallError, Sandbox
+from . import leftovers
+
+log = logging.getLogger(__name__)
+
+GRACE_SECONDS = 2
+PARALLEL = 8
+
+
+async def drain_and_remove(config: AgentConfig) -> None:
+    """Remove this agent's sandboxes, volumes, cgroups, bridge and sockets, and stop its containerd.
+
+    Blocks until everything is gone; repeating it is harmless. The data (images, the agent's folder) stays in the data
+    directory. Raises AgentError if its containerd cannot be started to stop the remaining pods.
+    """
+    if config.real:
+        await (_docker(config) if config.runtime == "docker" else _sandboxes(config))
+        await asyncio.to_thread(leftovers.remove, config)
+        await asyncio.to_thread(Cgroups.detect().remove_node, instance_id(config))
+    await asyncio.to_thread(remove_folders, config)
+
+
+async def _sandboxes(config: AgentConfig) -> None:
+    from ..runtime.cri import CriRuntime
+
+    own = None
+    if not config.cri_endpoint:
+        own = Containerd(config)
+        if not own.dir.exists():
+            return
+        await own.start()
+    runtime = CriRuntime(config.cri_endpoint or (own.endpoint if own is not None else ""))
+    try:
+        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
+        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+        if own is not None:
+            for sandbox in sandboxes:
+                own.remove_shim_socket(sandbox.id)
+    finally:
+        await runtime.close()
+        if own is not None:
+            await own.stop()
+            await asyncio.to_thread(own.end_shims)
+
+
+async def _docker(config: AgentConfig) -> None:
+    from ..daemons.docker import answering, runtime_of
+
+    if not (config.data_dir / "agent").exists():
+        return
+    await answering(config.docker_endpoint)
+    runtime = runtime_of(config)
+    try:
+        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
+        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+    finally:
+        await runtime.close()
+    await asyncio.to_thread(registries.remove_docker_certificates)
+
+
+async def end_sandboxes(
+    runtime: Runtime, sandboxes: list[Sandbox], collect_logs: Callable[[], Awaitable[None]]
+) -> None:
+    """Containers get SIGTERM and two seconds, then their logs are collected and everything is removed. Raises
+    RuntimeCallError if something could not be removed."""
+    limit = asyncio.Semaphore(PARALLEL)
+
+    async def stop(container_id: str) -> None:
+        async with limit:
+            await runtime.stop_container(container_id, GRACE_SECONDS)
+
+    async def remove(sandbox_id: str) -> None:
+        async with limit:
+            await runtime.stop_sandbox(sandbox_id)
+            await runtime.remove_sandbox(sandbox_id)
+
+    ids = {s.id for s in sandboxes}
+    containers = [c for c in await runtime.containers() if c.sandbox_id in ids]
+    await asyncio.gather(*(stop(c.id) for c in containers))
+    await collect_logs()
+    results = await asyncio.gather(*(remove(s.id) for s in sandboxes), return_exceptions=True)
+    failed = [r for r in results if isinstance(r, BaseException)]
+    for error in failed:
+        log.error("could not remove a sandbox: error=%s", error)
+    if failed:
+        raise RuntimeCallError(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
+
+
+def remove_folders(config: AgentConfig) -> None:
+    """Unmount everything that is mounted for pods, and remove files that only running pods need."""
+    kubelet_directories.remove(config)
+    own = Containerd(config)
+    for folder in (config.pods_dir, own.dir):
+        if folder.exists():
+            mounts.unmount_below(folder)
+    tree.remove(config.pods_dir)
+    shutil.rmtree(config.cni_dir, ignore_errors=True)
+    if own.run_dir != own.dir:
+        shutil.rmtree(own.run_dir, ignore_errors=True)

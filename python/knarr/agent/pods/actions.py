@@ -1,0 +1,511 @@
+"""The actions of one pod, one task each. An action that is still running is not started again."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+from knarr.kits.tasks import Backoff, Latch, TaskSet
+
+from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
+from ..volumes import Context, PodVolumes, Token, in_disk_thread
+from . import interrupted
+from . import step as steps
+from .container_start import ContainerStarter, StartFailed, read_termination
+from .hooks import HookError, run_hook
+from .observed import CrashBackoff, Failure, Rejection, deleting
+from .pleg import SETTLE_SECONDS
+from .podspec import cgroup, every_container, pod_dir, referenced
+from .probes import ContainerProbes
+from .referenced_objects import sources, volume_of
+from .resize_actions import Resizer
+from .resources import pod_limits
+from .shared import Shared
+from .status_reporter import Reporter
+
+log = logging.getLogger(__name__)
+
+
+@dataclass
+class History:
+    """What is remembered about a container between its starts. restarting: it was killed in order to restart it."""
+
+    failure: Failure | None = None
+    backoff: CrashBackoff | None = None
+    told_backoff: bool = False
+    restarting: bool = False
+
+
+@dataclass
+class Run:
+    """The running operations for one start of a container. grace: the grace period of the current kill, in seconds.
+    post_start: its hook is still running. message: its termination message, once that has been read. turn: what a held
+    kill waits for.
+    """
+
+    probes: ContainerProbes | None = None
+    grace: int | None = None
+    post_start: bool = False
+    message: str | None = None
+    turn: asyncio.Event | None = None
+
+
+class PodActions:
+    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends.
+
+    histories: by container name. runs: by container id.
+    """
+
+    def __init__(
+        self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
+    ) -> None:
+        self.uid: str = pod["metadata"]["uid"]
+        self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
+        self._resizer = Resizer(shared, self.uid, pod, self._restart, lambda *words: self._tell("Normal", *words))
+        self.pod = pod = self._resizer.view(pod)
+        self.finished = False
+        self.sandboxes = {s.id: s for s in sandboxes}
+        self.containers = {c.id: c for c in containers}
+        self._shared = shared
+        self._latch = Latch()
+        self._tasks = TaskSet(f"pod/{pod['metadata']['name']}")
+        self._doing: dict[tuple[str, str], asyncio.Task[Any]] = {}
+        self._histories: dict[str, History] = defaultdict(History)
+        self._runs: dict[str, Run] = defaultdict(Run)
+        self._rejection: Rejection | None = None
+        self._sandbox_retry = Backoff(0.5, 10.0)
+        self._sandbox_retry_at = 0.0
+        self._stopped_sandboxes: set[str] = set()
+        self._interrupted = interrupted.read(pod_dir(shared.facts(), pod)) if containers else set()
+        self._action_error: BaseException | None = None
+        self._cleaned = False
+        self._gone = False
+        self._wanted = referenced(pod)
+        self._volumes = PodVolumes(self._context())
+        self._reporter = Reporter(shared.client, pod)
+        self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes)
+
+    def _tell(self, kind: str, reason: str, message: str, container: str = "") -> None:
+        self._shared.recorder.pod(self.pod, kind, reason, message, container)
+
+    def _context(self) -> Context:
+        shared = self._shared
+
+        async def token(audience: str, seconds: int) -> Token:
+            return await shared.tokens.get(self.pod, audience, seconds)
+
+        async def volume(claim: str) -> Mapping[str, Any]:
+            return await volume_of(shared.client, self.pod, claim)
+
+        folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
+        warn = partial(self._tell, "Warning")
+        return Context(
+            self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn, self._shares_claim
+        )
+
+    def _shares_claim(self, claim: str) -> bool:
+        """Whether another running pod has this claim. One that is being deleted leaves the volume to its successor."""
+        return any(
+            (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
+            for pod in self._shared.running_pods()
+            if pod["metadata"]["namespace"] == self.pod["metadata"]["namespace"]
+            and pod["metadata"]["uid"] != self.uid
+            and not deleting(pod)
+            for volume in pod["spec"].get("volumes") or ()
+        )
+
+    def is_running(self) -> bool:
+        return not self._gone and any(c.state is ContainerState.RUNNING for c in self.containers.values())
+
+    def _sources(self) -> Any:
+        shared = self._shared
+        ips: tuple[str, ...] = ()
+        if self.pod["spec"].get("hostNetwork"):
+            ips = shared.host.ips
+        else:
+            newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
+            ips = newest.ips if newest is not None else ()
+        return sources(
+            self.pod, shared.objects, self._wanted, shared.services(), shared.allocatable(), ips, shared.host.ips
+        )
+
+    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
+        """All sandboxes and containers of this pod in the runtime, with all fields."""
+        # Lists do not have the addresses, which containers that outlive their sandbox still use.
+        known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
+        self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
+        for container in containers.values():
+            self._take(container)
+        for gone in self.containers.keys() - containers.keys():
+            del self.containers[gone]
+        self._latch.set()
+
+    def connected_sandboxes(self) -> list[Sandbox]:
+        """Those that can send packets. A container keeps its network when the sandbox's own process has died."""
+        used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
+        return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
+
+    def saw_container(self, container: Container) -> None:
+        self._take(container)
+        self._latch.set()
+
+    def _take(self, container: Container) -> None:
+        known = self.containers.get(container.id)
+        if known is not None:
+            container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
+        self.containers[container.id] = container
+
+    def _unread_messages(self) -> list[Container]:
+        """The containers that have ended, and whose termination messages have not been read."""
+        if not self._shared.mounts:  # hollow containers write none
+            return []
+        ended = (c for c in self.containers.values() if c.state is ContainerState.EXITED)
+        return [c for c in ended if self._runs[c.id].message is None]
+
+    async def _read_messages(self) -> None:
+        for container in self._unread_messages():
+            read = partial(read_termination, self._shared.facts(), self.pod, container)
+            self._runs[container.id].message = container.message or await in_disk_thread(read)
+
+    def _spawn(self, key: tuple[str, str], work: Any) -> None:
+        task = self._tasks.spawn(work, "/".join(key))
+        self._doing[key] = task
+
+        def done(ended: asyncio.Task[Any]) -> None:
+            if self._doing.get(key) is ended:
+                del self._doing[key]
+            if not ended.cancelled() and (error := ended.exception()) is not None:
+                self._action_failed(key, error)
+            self._latch.set()
+
+        task.add_done_callback(done)
+
+    def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
+        """The worker's loop raises the error, so it decides again after a back-off instead of at once."""
+        self._action_error = error
+        if key[0] == "kill":
+            self._runs[key[1]].grace = None
+
+    def _cancel(self, *kinds: str) -> None:
+        for (kind, _), task in self._doing.items():
+            if kind in kinds:
+                task.cancel()
+
+    def begin(self, action: steps.Action) -> None:
+        match action:
+            case steps.CreateSandbox(attempt):
+                self._once("sandbox", "", lambda: self._create_sandbox(attempt))
+            case steps.StopSandbox(sandbox_id):
+                self._once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
+            case steps.RemoveSandbox(sandbox_id):
+                self._once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
+            case steps.StartContainer(name, restarts, backoff):
+                self._once("start", name, lambda: self._start_container(name, restarts, backoff))
+            case steps.KillContainer():
+                self._kill(action)
+            case steps.RemoveContainer(container_id):
+                self._once("remove", container_id, lambda: self._remove_container(container_id))
+            case steps.Cleanup():
+                self._once("cleanup", "", self._cleanup)
+            case steps.Forget():
+                self._once("forget", "", self._forget)
+            case steps.Reject(rejection):
+                self._tell("Normal", rejection.reason, rejection.message)
+                self._rejection = rejection
+                self._latch.set()
+
+    def _once(self, what: str, which: str, work: Callable[[], Any]) -> None:
+        if (what, which) not in self._doing:
+            self._spawn((what, which), work())
+
+    async def _create_sandbox(self, attempt: int) -> None:
+        shared, facts = self._shared, self._shared.facts()
+        if attempt and any(c.state is not ContainerState.CREATED for c in self.containers.values()):
+            self._tell("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
+        if self.pod["spec"].get("resourceClaims"):
+            # The scheduler does not bind such pods, so somebody has bound this one manually.
+            why = "no device driver is registered on this node"
+            self._tell("Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
+            self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
+            return
+        try:
+            spec = self._starter.box(self.pod, facts, attempt)
+            if shared.cgroups is not None:
+                await asyncio.to_thread(
+                    shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod), facts.pod_max_pids
+                )
+            self._starter.prepare_pod(self.pod, facts)
+            spec = replace(spec, runtime_handler=await self._runtime_handler())
+            sandbox_id = await shared.runtime.run_sandbox(spec)
+            sandbox = await shared.runtime.sandbox(sandbox_id)
+        except (RuntimeCallError, OSError) as error:
+            self._tell("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
+            self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
+            await self._adopt_reserved(attempt)
+            return
+        self._sandbox_retry.reset()
+        self.sandboxes[sandbox.id] = sandbox
+
+    async def _runtime_handler(self) -> str:
+        """The runtime handler of the pod's RuntimeClass; "" is the default. Raises RuntimeCallError if the class does
+        not exist, because the pod must not run without its properties.
+        """
+        name = self.pod["spec"].get("runtimeClassName")
+        if not name:
+            return ""
+        await self._shared.objects.synced(self.uid)
+        found = self._shared.objects.get("RuntimeClass", "", name)
+        if found is None:
+            raise RuntimeCallError(f'runtimeclass.node.k8s.io "{name}" not found')
+        return str(found["handler"])
+
+    async def _adopt_reserved(self, attempt: int) -> None:
+        """If the call created a sandbox but its response was lost, the sandbox blocks the name. Find it, so that it is
+        removed."""
+        try:
+            found = await self._shared.runtime.sandboxes({"io.kubernetes.pod.uid": self.uid})
+        except RuntimeCallError:
+            return
+        for sandbox in found:
+            if sandbox.attempt == attempt and sandbox.id not in self.sandboxes:
+                self.sandboxes[sandbox.id] = sandbox
+
+    async def _stop_sandbox(self, sandbox_id: str) -> None:
+        if not any(s.ready and s.id != sandbox_id for s in self.sandboxes.values()):
+            self._cancel("start", "sandbox")
+        try:
+            await self._shared.runtime.stop_sandbox(sandbox_id)
+        except RuntimeCallError as error:
+            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            await asyncio.sleep(2.0)
+            return
+        self._stopped_sandboxes.add(sandbox_id)
+        if sandbox_id in self.sandboxes:
+            self.sandboxes[sandbox_id] = replace(self.sandboxes[sandbox_id], ready=False)
+        for container in [c for c in self.containers.values() if c.sandbox_id == sandbox_id]:
+            await self._look(container.id)
+
+    async def _look(self, container_id: str, sandbox_id: str = "") -> None:
+        try:
+            container = await self._shared.runtime.container(container_id)
+            self._take(replace(container, sandbox_id=container.sandbox_id or sandbox_id))
+        except RuntimeCallError as error:
+            if error.not_found:
+                self.containers.pop(container_id, None)
+
+    async def _remove_sandbox(self, sandbox_id: str) -> None:
+        members = [c for c in self.containers.values() if c.sandbox_id == sandbox_id]
+        try:
+            async with self._shared.logs.removing(self.pod, members):
+                await self._shared.runtime.remove_sandbox(sandbox_id)
+        except RuntimeCallError as error:
+            log.warning("could not remove a sandbox: id=%s error=%s", sandbox_id, error)
+            await asyncio.sleep(2.0)
+            return
+        self.sandboxes.pop(sandbox_id, None)
+        self._stopped_sandboxes.discard(sandbox_id)
+
+    async def _remove_container(self, container_id: str) -> None:
+        known = [c for c in self.containers.values() if c.id == container_id]
+        try:
+            async with self._shared.logs.removing(self.pod, known):
+                await self._shared.runtime.remove_container(container_id)
+        except RuntimeCallError as error:
+            log.warning("could not remove a container: id=%s error=%s", container_id, error)
+            await asyncio.sleep(2.0)
+            return
+        self.containers.pop(container_id, None)
+        if container_id in self._runs and self._runs[container_id].probes is None:
+            del self._runs[container_id]
+
+    async def _start_container(self, name: str, restarts: int, backoff: CrashBackoff | None) -> None:
+        shared, facts = self._shared, self._shared.facts()
+        spec = next(c for c in every_container(self.pod) if c["name"] == name)
+        sandbox = max((s for s in self.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
+        if sandbox is None:
+            return
+        await shared.objects.synced(self.uid)
+        facts = replace(facts, sources=self._sources())
+        secrets = [
+            shared.objects.get("Secret", self.pod["metadata"]["namespace"], ref.get("name", ""))
+            for ref in self.pod["spec"].get("imagePullSecrets") or ()
+        ]
+        attempt = max((c.attempt for c in self.containers.values() if c.name == name), default=-1) + 1
+        attempt = max(attempt, restarts)
+        history = self._histories[name]
+        seen = spec.get("targetContainerName")
+        targets = [c for c in self.containers.values() if c.name == seen and c.state is ContainerState.RUNNING]
+        try:
+            if shared.secure_pod is not None:
+                await shared.secure_pod(self.uid)
+            await self._stop_unknown(name)
+            await shared.logs.expect(self.pod, name, attempt)
+            container = await self._starter.start(
+                self.pod,
+                spec,
+                sandbox,
+                attempt,
+                restarts,
+                facts,
+                secrets,
+                lambda kind, reason, message: self._tell(kind, reason, message, name),
+                targets[0].id if targets else "",
+            )
+        except StartFailed as failed:
+            # Whatever ended a running container may also be ending its sandbox; at a first start there is nothing to
+            # wait for.
+            if await self._sandbox_died(sandbox, SETTLE_SECONDS if restarts else ()):
+                # This is not the container's fault: it is restarted immediately in the next sandbox.
+                return
+            retry_at = failed.retry_at or shared.clock() + steps.CRASH_BACKOFF_FIRST
+            history.failure = Failure(failed.reason, failed.message, retry_at)
+            if failed.container_id:
+                history.backoff = backoff or history.backoff
+                await self._look(failed.container_id, sandbox.id)
+            return
+        self._resizer.started(container.id, spec.get("resources"))
+        self._histories[name] = History(backoff=backoff or history.backoff)
+        hook = ((spec.get("lifecycle") or {}).get("postStart")) or {}
+        if hook:
+            self._runs[container.id].post_start = True
+        self._take(replace(container, sandbox_id=sandbox.id))
+        if shared.ended_unseen(container.id):
+            self._tasks.spawn(shared.look(self, container.id), f"ended/{name}")
+        if hook:
+            self._latch.set()
+            await self._post_start(spec, container, hook)
+
+    async def _stop_unknown(self, name: str) -> None:
+        """A container whose state the runtime has lost may still run, and must not do so twice. Raises StartFailed."""
+        for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
+            self._tell("Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name)
+            try:
+                await self._shared.runtime.stop_container(container.id, steps.grace_seconds(self.pod))
+            except RuntimeCallError as error:
+                raise StartFailed("KillContainerError", str(error)) from None
+            await self._look(container.id)
+
+    async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
+        """Check now, and again after each of these delays (in seconds) as long as the sandbox is reported ready."""
+        for delay in (0.0, *delays):
+            await asyncio.sleep(delay)
+            try:
+                now = await self._shared.runtime.sandbox(sandbox.id)
+            except RuntimeCallError as error:
+                if error.not_found:
+                    self.sandboxes.pop(sandbox.id, None)
+                return error.not_found
+            if not now.ready:
+                self.sandboxes[sandbox.id] = now
+                return True
+        return False
+
+    async def _post_start(self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]) -> None:
+        ips = self._sources().pod_ips
+        try:
+            await run_hook(self._shared.runtime, hook, spec, container.id, ips[0] if ips else "127.0.0.1")
+        except HookError as error:
+            log.info("postStart failed: container=%s error=%s", spec["name"], error)
+            self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
+            grace = steps.grace_seconds(self.pod)
+            self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
+        else:
+            # Only if it ended by itself: containers that were killed, or that end with the pod, do not count.
+            self._runs[container.id].post_start = False
+
+    def _restart(self, container: Container, message: str) -> None:
+        self._histories[container.name].restarting = True
+        self._kill(steps.KillContainer(container.id, container.name, steps.grace_seconds(self.pod), message))
+
+    def _kill(self, action: steps.KillContainer) -> None:
+        """Start the kill, or repeat it with a shorter grace period."""
+        run = self._runs[action.id]
+        under_way = run.grace
+        if under_way is not None and under_way <= action.grace:
+            return
+        key = ("kill", action.id)
+        if key in self._doing:
+            self._doing[key].cancel()
+        if (start := self._doing.get(("start", action.name))) is not None and (deleting(self.pod) or self._gone):
+            start.cancel()
+        if action.message.endswith("will be restarted"):
+            self._histories[action.name].restarting = True
+        if action.held and under_way is None:
+            run.turn = asyncio.Event()
+        run.grace = action.grace
+        self._spawn(key, self._kill_container(action, first=under_way is None))
+
+    def _release_kills(self, actions: Sequence[steps.Action]) -> None:
+        """Let the kills go on that these actions no longer hold."""
+        held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
+        for container_id, run in self._runs.items():
+            if run.turn is not None and container_id not in held:
+                run.turn.set()
+
+    async def _kill_container(self, action: steps.KillContainer, first: bool) -> None:
+        shared = self._shared
+        spec = next((c for c in every_container(self.pod) if c["name"] == action.name), None)
+        deadline = shared.clock() + action.grace
+        if first:
+            self._tell("Normal", "Killing", action.message, action.name)
+            hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
+            if spec is not None and hook and action.grace > 0:
+                await self._pre_stop(spec, action.id, hook, action.grace)
+        if (turn := self._runs[action.id].turn) is not None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(turn.wait(), deadline - shared.clock())
+        seconds = max(math.ceil(min(deadline - shared.clock(), action.grace)), steps.GRACE_SECONDS_MIN)
+        try:
+            await shared.runtime.stop_container(action.id, seconds)
+        except RuntimeCallError as error:
+            self._runs[action.id].grace = None
+            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            await asyncio.sleep(1.0)
+            return
+        await self._look(action.id)
+
+    async def _pre_stop(
+        self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
+    ) -> None:
+        ips = self._sources().pod_ips
+        try:
+            async with asyncio.timeout(grace):
+                await run_hook(self._shared.runtime, hook, spec, container_id, ips[0] if ips else "127.0.0.1")
+        except TimeoutError:
+            log.info("preStop took longer than the grace period: container=%s", spec["name"])
+        except HookError as error:
+            log.info("preStop failed: container=%s error=%s", spec["name"], error)
+            self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
+
+    async def _cleanup(self) -> None:
+        shared, facts = self._shared, self._shared.facts()
+        self._cancel("start", "sandbox", "volumes", "usage")
+        try:
+            if facts.real:
+                await self._volumes.teardown()
+        except OSError as error:
+            log.warning("could not remove volumes: pod=%s error=%s", self.pod["metadata"]["name"], error)
+            await asyncio.sleep(2.0)
+            return
+        if shared.cgroups is not None:
+            await asyncio.to_thread(shared.cgroups.remove, cgroup(self.pod, facts), True)
+        self._cleaned = True
+
+    async def _forget(self) -> None:
+        if not self._gone:
+            await self._reporter.flushed()
+            await self._reporter.delete()
+        for sandbox_id in list(self.sandboxes):
+            await self._remove_sandbox(sandbox_id)
+        await self._shared.logs.remove_pod(self.uid)
+        self._shared.objects.forget(self.uid)
+        self._shared.tokens.forget(self.uid)
+        self._shared.images.forget(self.uid)
+        self.finished = True

@@ -1,0 +1,210 @@
+"""Starts one container, from pulling the image until it runs, and creates its files on the node: logs, hosts,
+termination message."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from knarr.kits import tree
+
+from ..images.pull import ImageError, Images, Tell
+from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
+from ..volumes import PodVolumes
+from . import isolation
+from .env import ConfigError, not_utf8
+from .podspec import (
+    CONTAINER_NAME,
+    POD_UID,
+    TERMINATION_PATH,
+    TERMINATION_POLICY,
+    NodeFacts,
+    container_spec,
+    hosts_file,
+    hosts_path,
+    log_dir,
+    pod_dir,
+    sandbox_spec,
+    termination_file,
+)
+from .security import sandbox_security, with_groups
+
+MESSAGE_BYTES_MAX = 4096
+FALLBACK_BYTES_MAX, FALLBACK_LINES_MAX = 2048, 80
+HOSTS = "/etc/hosts"
+
+
+class StartFailed(Exception):
+    """The container could not be started. container_id: its id, or "" if it was not created. retry_at: wall seconds, or
+    0 for the default."""
+
+    def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
+        super().__init__(message)
+        self.reason, self.message, self.retry_at, self.container_id = reason, message, retry_at, container_id
+
+
+class ContainerStarter:
+    """Of one pod."""
+
+    def __init__(self, runtime: Runtime, images: Images, volumes: PodVolumes) -> None:
+        self._runtime, self._images, self._volumes = runtime, images, volumes
+        self._box: SandboxSpec | None = None
+
+    def box(self, pod: Mapping[str, Any], facts: NodeFacts, attempt: int) -> SandboxSpec:
+        """The sandbox's original request; its containers are created with the same values."""
+        if self._box is None or self._box.attempt != attempt:
+            self._box = sandbox_spec(pod, facts, attempt)
+        return self._box
+
+    def prepare_pod(self, pod: Mapping[str, Any], facts: NodeFacts) -> None:
+        """Create the folders that the sandbox needs."""
+        if not facts.real:
+            return
+        log_dir(facts, pod).mkdir(parents=True, exist_ok=True)
+        pod_dir(facts, pod).mkdir(parents=True, exist_ok=True)
+
+    async def start(
+        self,
+        pod: Mapping[str, Any],
+        container: Mapping[str, Any],
+        sandbox: Sandbox,
+        attempt: int,
+        restarts: int,
+        facts: NodeFacts,
+        secrets: Sequence[Mapping[str, Any] | None],
+        tell: Tell,
+        target: str = "",
+    ) -> Container:
+        """Pull, create, start. Returns the running container. Raises StartFailed; records the Events.
+
+        target: the container whose processes this one may see.
+        """
+        name = container["name"]
+        # Runtimes allow a privileged container only if this request says so, and an ephemeral one can be the first.
+        box = replace(self.box(pod, facts, sandbox.attempt), security=sandbox_security(pod))
+        try:
+            reference, image = await self._images.ensure(pod["metadata"]["uid"], container, box, secrets, tell)
+        except ImageError as error:
+            tell("Warning", "Failed", f"Error: {error.reason}")
+            raise StartFailed(error.reason, error.message, error.retry_at) from None
+        try:
+            mounts = await self._mounts(pod, container, sandbox, attempt, facts)
+            spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
+            security = with_groups(spec.security, self._volumes.groups())
+            spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
+            if facts.real:
+                support = await isolation.probe(self._runtime, container, spec)
+                spec = isolation.enforce(pod, container, spec, support)
+                if spec.security.selinux is not None and not support.runtime_selinux:
+                    tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
+        except (ConfigError, OSError, RuntimeCallError) as error:
+            tell("Warning", "Failed", f"Error: {error}")
+            raise StartFailed("CreateContainerConfigError", str(error)) from None
+        if binary := not_utf8(spec.env):
+            text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
+            tell("Warning", "Failed", f"Error: {text}")
+            raise StartFailed("CreateContainerError", text)
+        try:
+            container_id = await self._create(sandbox.id, spec, box)
+        except RuntimeCallError as error:
+            tell("Warning", "Failed", f"Error: {error.details}")
+            raise StartFailed("CreateContainerError", error.details) from None
+        tell("Normal", "Created", f"Created container: {name}")
+        try:
+            await self._runtime.start_container(container_id)
+        except RuntimeCallError as error:
+            tell("Warning", "Failed", f"Error: {error.details}")
+            raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
+        tell("Normal", "Started", f"Started container {name}")
+        return await self._runtime.container(container_id)
+
+    async def _create(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec) -> str:
+        """If an earlier call succeeded but its response was lost, the name is taken: remove that container, once."""
+        try:
+            return await self._runtime.create_container(sandbox_id, spec, box)
+        except RuntimeCallError as error:
+            if "is reserved for" not in str(error):
+                raise
+            # The text may quote the pod's spec, so an id in it proves nothing.
+            own = await self._runtime.containers({POD_UID: box.uid, CONTAINER_NAME: spec.name})
+            stale = next((container for container in own if container.attempt == spec.attempt), None)
+            if stale is None:
+                raise
+            await self._runtime.remove_container(stale.id)
+            return await self._runtime.create_container(sandbox_id, spec, box)
+
+    async def _mounts(
+        self, pod: Mapping[str, Any], container: Mapping[str, Any], sandbox: Sandbox, attempt: int, facts: NodeFacts
+    ) -> tuple[Mount, ...]:
+        if not facts.real:
+            return self._volumes.container_mounts(container, facts.sources)
+
+        def prepare() -> tuple[Mount, ...]:
+            (log_dir(facts, pod) / container["name"]).mkdir(parents=True, exist_ok=True)
+            files = [_termination_mount(pod, container, attempt, facts)]
+            if all("/" + mount["mountPath"].strip("/") != HOSTS for mount in container.get("volumeMounts") or ()):
+                files.insert(0, _hosts_mount(pod, sandbox, facts))
+            return self._volumes.container_mounts(container, facts.sources, files)
+
+        return await self._volumes.disk.run(prepare)
+
+
+def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:
+    path = hosts_path(facts, pod)
+    host_file = _read(Path(HOSTS)) if pod["spec"].get("hostNetwork") else ""
+    # Written in place, because the pod's running containers have mounted this file.
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o644), "wb") as file:
+        file.write(hosts_file(pod, sandbox.ips, facts.cluster_domain, host_file).encode())
+        file.truncate()
+        os.fchmod(file.fileno(), 0o644)
+    return Mount(HOSTS, str(path), selinux_relabel=True)
+
+
+def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], attempt: int, facts: NodeFacts) -> Mount:
+    path = termination_file(facts, pod, container["name"], attempt)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    tree.remove(path)
+    # Writable by every user, because it is a file of a single container.
+    tree.create_file(path, b"", 0o666)
+    return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
+
+
+def _read(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError:
+        return ""
+
+
+def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
+    """The message of a terminated container: the end of its file or, if the policy says so and it failed without a
+    message, of its log."""
+    if TERMINATION_PATH not in container.annotations:
+        return ""
+    file = termination_file(facts, pod, container.name, container.attempt)
+    try:
+        with tree.open_file(file) as opened:
+            opened.seek(max(opened.seek(0, os.SEEK_END) - MESSAGE_BYTES_MAX, 0))
+            data = opened.read(MESSAGE_BYTES_MAX)
+    except OSError:
+        data = b""
+    if data or container.exit_code == 0 or container.annotations.get(TERMINATION_POLICY) != "FallbackToLogsOnError":
+        return data.decode(errors="replace")
+    return _tail(log_dir(facts, pod) / container.name / f"{container.attempt}.log")
+
+
+def _tail(path: Path) -> str:
+    from ..server.logs import last_lines
+
+    try:
+        text = b"".join(last_lines(path, FALLBACK_LINES_MAX))
+    except OSError:
+        return ""
+    return text[-FALLBACK_BYTES_MAX:].decode(errors="replace")
+
+
+def log_path(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> Path:
+    return log_dir(facts, pod) / container.name / f"{container.attempt}.log"

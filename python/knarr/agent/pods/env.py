@@ -1,0 +1,293 @@
+"""Environment variables, $(VAR) expansion, fieldRef and resourceFieldRef. Pure.
+
+Source: Kubernetes 1.34, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables), pkg/kubelet/envvars, pkg/fieldpath.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from fractions import Fraction
+from functools import lru_cache
+from itertools import chain
+from typing import Any
+
+from knarr.kits.quantity import amount, quantity
+
+from ..runtime import RuntimeCallError
+
+_SUBSCRIPT = re.compile(r"metadata\.(labels|annotations)\['(.*)'\]")
+_REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
+_ESCAPE = re.compile(r"\$\$")
+_ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
+PROCESS_BYTES_MAX = 8 << 20
+"""More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
+
+
+class ConfigError(RuntimeCallError):
+    """The container cannot be configured. Its state is Waiting, with reason CreateContainerConfigError."""
+
+
+@dataclass(frozen=True)
+class Sources:
+    """The sources of values.
+
+    config_maps, secrets: name -> object, in the pod's namespace; None if it does not exist. services: those of the
+    pod's namespace, and default/kubernetes. allocatable: the node's, for limits that are not set.
+    """
+
+    config_maps: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
+    secrets: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
+    services: tuple[Mapping[str, Any], ...] = ()
+    allocatable: Mapping[str, str] = field(default_factory=dict)
+    pod_ips: tuple[str, ...] = ()
+    host_ips: tuple[str, ...] = ()
+
+
+def references(text: str) -> Iterator[re.Match[str]]:
+    """Each $$ and $(NAME); group 1 is the name."""
+    # Searching for the end of each unclosed $( would take quadratic time.
+    closed = text.rfind(")") + 1
+    return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))
+
+
+def expand(text: str, *environments: Mapping[str, str]) -> str:
+    """Replace $(NAME) by its value in the first environment that has it. $$ becomes $, and unknown names stay
+    unchanged. Raises ConfigError if the result is too large."""
+    parts: list[str] = []
+    end = 0
+    for found in references(text):
+        name = found[1] if found.lastindex else None
+        value = "$" if name is None else next((e[name] for e in environments if name in e), found[0])
+        parts += (text[end : found.start()], value)
+        end = found.end()
+    parts.append(text[end:])
+    _check_size(sum(map(len, parts)))
+    return "".join(parts)
+
+
+def expand_all(words: Iterable[str], variables: Mapping[str, str]) -> tuple[str, ...]:
+    """The words of a command. Raises ConfigError if they are too large."""
+    expanded, size = [], 0
+    for word in words:
+        expanded.append(expand(word, variables))
+        size += len(expanded[-1])
+        _check_size(size)
+    return tuple(expanded)
+
+
+def _check_size(size: int) -> None:
+    if size > PROCESS_BYTES_MAX:
+        raise ConfigError(f"the environment or command is larger than {PROCESS_BYTES_MAX >> 20} MiB")
+
+
+def format_map(values: Mapping[str, str] | None) -> str:
+    """Labels or annotations in the format of a downward API file."""
+    return _format_items(tuple((values or {}).items()))
+
+
+@lru_cache(maxsize=4)  # cached, because a pod may have thousands of files with its annotations
+def _format_items(items: tuple[tuple[str, str], ...]) -> str:
+    return "\n".join(f"{key}={go_quote(value)}" for key, value in sorted(items))
+
+
+def go_quote(text: str) -> str:
+    """strconv.Quote."""
+    named = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r", "\t": "\\t", "\v": "\\v"}
+    named |= {'"': '\\"', "\\": "\\\\"}
+    parts = []
+    for char in text:
+        code = ord(char)
+        if char in named:
+            parts.append(named[char])
+        elif char.isprintable():
+            parts.append(char)
+        elif code < 0x80:
+            parts.append(f"\\x{code:02x}")
+        else:
+            parts.append(f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}")
+    return '"' + "".join(parts) + '"'
+
+
+_POD_LEVEL = ("cpu", "memory")  # the resources that can have pod-level limits and that resourceFieldRef supports
+
+
+def field_value(pod: Mapping[str, Any], path: str, sources: Sources) -> str:
+    """The value of a fieldRef. Raises ConfigError for an unsupported path."""
+    metadata, spec = pod["metadata"], pod["spec"]
+    if found := _SUBSCRIPT.fullmatch(path):
+        return str((metadata.get(found[1]) or {}).get(found[2], ""))
+    simple: dict[str, str] = {
+        "metadata.name": metadata["name"],
+        "metadata.namespace": metadata["namespace"],
+        "metadata.uid": metadata["uid"],
+        "spec.nodeName": spec.get("nodeName", ""),
+        "spec.serviceAccountName": spec.get("serviceAccountName", ""),
+        "status.hostIP": sources.host_ips[0] if sources.host_ips else "",
+        "status.hostIPs": ",".join(sources.host_ips),
+        "status.podIP": sources.pod_ips[0] if sources.pod_ips else "",
+        "status.podIPs": ",".join(sources.pod_ips),
+    }
+    if path in simple:
+        return simple[path]
+    if path in ("metadata.labels", "metadata.annotations"):
+        return format_map(metadata.get(path.removeprefix("metadata.")))
+    raise ConfigError(f"unsupported fieldPath: {path}")
+
+
+def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mapping[str, Any], sources: Sources) -> str:
+    """The value of a resourceFieldRef: the amount divided by the divisor, rounded up."""
+    name = selector.get("containerName") or container_name
+    spec = pod["spec"]
+    every = (*spec["containers"], *spec.get("initContainers", ()), *spec.get("ephemeralContainers", ()))
+    container = next((c for c in every if c["name"] == name), None)
+    if container is None:
+        raise ConfigError(f"container {name} not found")
+    which, _, resource = selector["resource"].partition(".")
+    if which not in ("limits", "requests") or not resource:
+        raise ConfigError(f"unsupported container resource : {selector['resource']}")
+    resources = container.get("resources") or {}
+    value = amount(resources.get(which), resource)
+    if which == "limits" and not value and resource in _POD_LEVEL:
+        value = amount((spec.get("resources") or {}).get("limits"), resource)
+    if which == "limits" and not value:
+        value = amount(sources.allocatable, resource)
+    divisor = quantity(selector.get("divisor") or "1") or Fraction(1)
+    return str(math.ceil(value / divisor))
+
+
+def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """Docker-link style variables of the Services that have an address."""
+    made: dict[str, str] = {}
+    for service in services:
+        spec = service["spec"]
+        address, ports = spec.get("clusterIP"), spec.get("ports") or []
+        if address in (None, "", "None") or not ports:
+            continue
+        name = service["metadata"]["name"].upper().replace("-", "_")
+        host = f"[{address}]" if ":" in address else address
+        made[f"{name}_SERVICE_HOST"] = address
+        made[f"{name}_SERVICE_PORT"] = str(ports[0]["port"])
+        for port in ports:
+            if port.get("name"):
+                made[f"{name}_SERVICE_PORT_{port['name'].upper().replace('-', '_')}"] = str(port["port"])
+        for index, port in enumerate(ports):
+            protocol = port.get("protocol") or "TCP"
+            url = f"{protocol.lower()}://{host}:{port['port']}"
+            if index == 0:
+                made[f"{name}_PORT"] = url
+            prefix = f"{name}_PORT_{port['port']}_{protocol.upper()}"
+            made[prefix] = url
+            made[f"{prefix}_PROTO"] = protocol.lower()
+            made[f"{prefix}_PORT"] = str(port["port"])
+            made[f"{prefix}_ADDR"] = address
+    return made
+
+
+def _links(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+    """The Services for which a pod gets variables: those of its namespace if it enables service links, and always the
+    API server's."""
+    namespace = pod["metadata"]["namespace"]
+    wanted = pod["spec"].get("enableServiceLinks") is not False
+    chosen: dict[str, Mapping[str, Any]] = {}
+    for service in services:
+        metadata = service["metadata"]
+        api = metadata["namespace"] == "default" and metadata["name"] == "kubernetes"
+        if metadata["namespace"] == namespace and wanted:
+            chosen[metadata["name"]] = service
+        elif api:
+            chosen.setdefault("kubernetes", service)
+    return [chosen[name] for name in sorted(chosen)]
+
+
+def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+    """The container's variables in order. Raises ConfigError if an object or key is missing and not optional."""
+    namespace = pod["metadata"]["namespace"]
+    services = service_variables(_links(pod, sources.services))
+    own: dict[str, str] = {}
+    size = 0
+    for source in container.get("envFrom") or ():
+        found = _from_object(namespace, source, sources)
+        size += sum(len(name) + len(value) for name, value in found.items())
+        _check_size(size)
+        own |= found
+    result = dict(own)
+    for variable in container.get("env") or ():
+        name, origin = variable["name"], variable.get("valueFrom")
+        if origin:
+            value = _referred(pod, container, origin, sources)
+            if value is None:
+                continue
+        else:
+            value = expand(variable.get("value") or "", own, services)
+        size += len(value)
+        _check_size(size)
+        own[name] = value
+        result.pop(name, None)
+        result[name] = value
+    return services | result
+
+
+def not_utf8(variables: Iterable[tuple[str, str]]) -> list[str]:
+    """The names of the variables with binary values, which only Secrets can have. No runtime's API can carry them."""
+    return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
+
+
+def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) -> dict[str, str]:
+    prefix = source.get("prefix") or ""
+    if ref := source.get("configMapRef"):
+        found = sources.config_maps.get(ref.get("name", ""))
+        if found is None:
+            if ref.get("optional"):
+                return {}
+            raise ConfigError(f'configmap "{ref.get("name", "")}" not found')
+        return _prefixed(prefix, found.get("data") or {})
+    ref = source.get("secretRef") or {}
+    found = sources.secrets.get(ref.get("name", ""))
+    if found is None:
+        if ref.get("optional"):
+            return {}
+        raise ConfigError(f'secret "{ref.get("name", "")}" not found')
+    data = found.get("data") or {}
+    return _prefixed(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
+
+
+def _prefixed(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
+    _check_size(len(prefix) * len(data))
+    return {prefix + key: value for key, value in sorted(data.items())}
+
+
+def _referred(
+    pod: Mapping[str, Any], container: Mapping[str, Any], origin: Mapping[str, Any], sources: Sources
+) -> str | None:
+    """The value of a valueFrom; None if it is optional and missing."""
+    if ref := origin.get("fieldRef"):
+        return field_value(pod, ref["fieldPath"], sources)
+    if ref := origin.get("resourceFieldRef"):
+        return resource_value(pod, container["name"], ref, sources)
+    namespace = pod["metadata"]["namespace"]
+    if ref := origin.get("configMapKeyRef"):
+        kind, found = "ConfigMap", sources.config_maps.get(ref.get("name", ""))
+    elif ref := origin.get("secretKeyRef"):
+        kind, found = "Secret", sources.secrets.get(ref.get("name", ""))
+    else:
+        raise ConfigError("unsupported valueFrom")
+    if found is None:
+        if ref.get("optional"):
+            return None
+        raise ConfigError(f'{kind.lower()} "{ref.get("name", "")}" not found')
+    value = (found.get("data") or {}).get(ref["key"])
+    if value is None:
+        if ref.get("optional"):
+            return None
+        raise ConfigError(f"couldn't find key {ref['key']} in {kind} {namespace}/{ref.get('name', '')}")
+    return decode(value).decode(errors="surrogateescape") if kind == "Secret" else str(value)
+
+
+def decode(data: str) -> bytes:
+    """base64, as in a Secret's data and a ConfigMap's binaryData."""
+    import binascii
+
+    return binascii.a2b_base64(data)

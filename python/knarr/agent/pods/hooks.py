@@ -1,0 +1,64 @@
+"""postStart and preStop: exec, httpGet, tcpSocket and sleep. Source: pkg/kubelet/lifecycle/handlers.go."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+from knarr.kits.tasks import describe_error
+
+from ..runtime import Runtime, RuntimeCallError
+from .probe_requests import BODY_BYTES_MAX, PLAIN, http_get, resolve_port
+
+
+class HookError(Exception):
+    """The hook failed. The message is the same as in kubelet's log for FailedPostStartHook or FailedPreStopHook."""
+
+
+async def run_hook(
+    runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
+) -> None:
+    """Raises HookError, whatever went wrong: a broken hook must not keep its container from being stopped."""
+    try:
+        await _run(runtime, handler, container, container_id, ip)
+    except HookError:
+        raise
+    except Exception as error:
+        raise HookError(describe_error(error)) from error
+
+
+async def _run(
+    runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
+) -> None:
+    if action := handler.get("exec"):
+        command = list(action.get("command") or ())
+        try:
+            done = await runtime.exec_sync(container_id, command, 0)
+        except RuntimeCallError as error:
+            raise HookError(
+                f"Exec lifecycle hook ({command}) for Container {container['name']!r} failed: {error}"
+            ) from None
+        if done.code:
+            output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
+            raise HookError(f"command {command} exited with {done.code}: {output}")
+    elif action := handler.get("httpGet"):
+        # Hooks have no timeout of their own: the pod's grace period ends them.
+        try:
+            port = resolve_port(action["port"], container)
+        except ValueError as error:
+            raise HookError(str(error)) from None
+        where = (action.get("host") or ip, port, 3600.0, "kube-lifecycle/1.34")
+        outcome = await http_get(action, *where)
+        if PLAIN in outcome.text:
+            # Credentials that were meant for TLS must not travel without it.
+            headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
+            outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)
+        # An error response counts too: the hook was called.
+        if not outcome.ok and not outcome.answered:
+            raise HookError(outcome.text)
+    elif action := handler.get("sleep"):
+        await asyncio.sleep(float(action.get("seconds") or 0))
+    elif "tcpSocket" in handler:
+        # This field exists only for old manifests; kubelet refuses it at this point too.
+        raise HookError(f"invalid handler: {dict(handler)}")

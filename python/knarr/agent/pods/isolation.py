@@ -1,0 +1,112 @@
+"""Isolation that not every node can give: user namespaces, AppArmor, SELinux, recursive read-only mounts and strict
+supplemental groups.
+
+Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
+pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from ..runtime import ContainerSpec, Runtime, SELinuxLabel
+from .env import ConfigError
+
+RECURSIVE_MOUNTS = "knarr.dev/recursive-read-only"
+"""An annotation of containers: the mount paths that are recursively read-only, in JSON."""
+APPARMOR_ENABLED = Path("/sys/module/apparmor/parameters/enabled")
+SELINUX_ENFORCE = Path("/sys/fs/selinux/enforce")
+CPUS = Path("/sys/devices/system/cpu")
+UNCONFINED_TYPES = ("spc_t", "unconfined_t")
+
+
+@dataclass(frozen=True)
+class Support:
+    """What the node can enforce. masked_paths: those that only some hosts have."""
+
+    apparmor: bool = False
+    host_selinux: bool = False
+    runtime_selinux: bool = False
+    recursive_readonly: bool = False
+    strict_groups: bool = False
+    masked_paths: tuple[str, ...] = ()
+
+
+async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> Support:
+    """The runtime is asked only if its response matters for this container. Raises RuntimeCallError."""
+    host = _host_support()
+    recursive = any(mount.get("recursiveReadOnly") for mount in container.get("volumeMounts") or ())
+    if not (host.host_selinux or recursive or spec.security.supplemental_groups_strict):
+        return host
+    info = await runtime.info()
+    return replace(
+        host,
+        runtime_selinux=host.host_selinux and info.selinux,
+        recursive_readonly=info.recursive_readonly,
+        strict_groups=info.strict_groups,
+    )
+
+
+def _host_support() -> Support:
+    apparmor = False
+    with suppress(FileNotFoundError):
+        apparmor = APPARMOR_ENABLED.read_text().startswith("Y")
+    return Support(apparmor, SELINUX_ENFORCE.exists(), masked_paths=thermal_paths())
+
+
+@cache
+def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
+    """The counters of thermal throttling, which tell a container what others on the host do."""
+    return tuple(sorted(map(str, cpus.glob("cpu[0-9]*/thermal_throttle"))))
+
+
+def enforce(
+    pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: Support
+) -> ContainerSpec:
+    """The spec with the mount options for this node. Its mounts begin with the container's volumeMounts. Raises
+    ConfigError if the container would be less isolated than the pod requires."""
+    if pod["spec"].get("hostUsers") is False:
+        raise ConfigError("hostUsers: false is not supported: this node cannot run pods in a user namespace")
+    if spec.security.apparmor not in ("", "Unconfined") and not support.apparmor:
+        raise ConfigError("Cannot enforce AppArmor: AppArmor is not enabled on the host")
+    if spec.security.supplemental_groups_strict and not support.strict_groups:
+        raise ConfigError("supplementalGroupsPolicy: Strict is not supported by the container runtime")
+    if spec.security.selinux is not None:
+        _check_selinux(spec.security.selinux, support)
+    mounts = [replace(m, selinux_relabel=m.selinux_relabel and support.runtime_selinux) for m in spec.mounts]
+    recursive = []
+    for index, mount in enumerate(container.get("volumeMounts") or ()):
+        if _is_recursive(pod, mount, support):
+            mounts[index] = replace(mounts[index], recursive_readonly=True)
+            recursive.append(mount["mountPath"])
+    annotations = {RECURSIVE_MOUNTS: json.dumps(recursive)} if recursive else {}
+    masked = spec.security.masked_paths
+    security = replace(spec.security, masked_paths=(*masked, *support.masked_paths) if masked else ())
+    return replace(spec, mounts=tuple(mounts), security=security, annotations={**spec.annotations, **annotations})
+
+
+def _check_selinux(label: SELinuxLabel, support: Support) -> None:
+    if support.runtime_selinux or label.type in UNCONFINED_TYPES:
+        return
+    if support.host_selinux:
+        raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled in the container runtime")
+    # Kubernetes' conformance tests set a level, and expect these pods to run on hosts without SELinux.
+    if label != SELinuxLabel(level=label.level):
+        raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
+
+
+def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: Support) -> bool:
+    # Only the default handler's features are known.
+    possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
+    mode = mount.get("recursiveReadOnly")
+    if mode == "Enabled" and not possible:
+        raise ConfigError(
+            f'volume "{mount["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
+        )
+    return possible and mode in ("Enabled", "IfPossible")

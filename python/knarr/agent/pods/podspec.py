@@ -1,0 +1,367 @@
+"""Converts a Pod to requests for the runtime: names, labels, DNS, hosts file, sandbox and container specs. Pure.
+
+Labels and annotations are the same as kubelet's, so that crictl and log collectors understand them.
+`knarr.dev/agent` marks what this agent created. Source: pkg/kubelet/kuberuntime/labels.go,
+pkg/kubelet/network/dns/dns.go, kubelet_pods.go.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import ipaddress
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Literal
+
+from ..host.cgroups import parent_path
+from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
+from . import env as environment
+from .env import ConfigError, Sources, expand, expand_all, references
+from .resources import container_limits, is_sidecar, pod_limits, qos_class
+from .security import container_security, namespaces, sandbox_security
+
+POD_NAME = "io.kubernetes.pod.name"
+POD_NAMESPACE = "io.kubernetes.pod.namespace"
+POD_UID = "io.kubernetes.pod.uid"
+CONTAINER_NAME = "io.kubernetes.container.name"
+CONTAINER_HASH = "io.kubernetes.container.hash"
+RESTART_COUNT = "io.kubernetes.container.restartCount"
+TERMINATION_PATH = "io.kubernetes.container.terminationMessagePath"
+TERMINATION_POLICY = "io.kubernetes.container.terminationMessagePolicy"
+POD_GRACE = "io.kubernetes.pod.terminationGracePeriod"
+AGENT = "knarr.dev/agent"
+
+LOCAL_HOSTS = (
+    "127.0.0.1\tlocalhost",
+    "::1\tlocalhost ip6-localhost ip6-loopback",
+    "fe00::0\tip6-localnet",
+    "fe00::0\tip6-mcastprefix",
+    "fe00::1\tip6-allnodes",
+    "fe00::2\tip6-allrouters",
+)
+HOSTNAME_BYTES_MAX = 63
+KERNEL_HOSTNAME_BYTES_MAX = 64
+DNS_SERVERS_MAX, DNS_SEARCHES_MAX = 3, 32
+DNS_NAME_BYTES_MAX, DNS_SEARCH_LINE_BYTES_MAX = 253, 2048
+
+
+@dataclass(frozen=True)
+class NodeFacts:
+    """The information about the node that a pod's configuration needs."""
+
+    instance: str
+    name: str
+    ips: tuple[str, ...]
+    memory_capacity: int
+    pods_dir: Path
+    logs_dir: Path
+    cluster_dns: tuple[str, ...] = ()
+    cluster_domain: str = "cluster.local"
+    resolv_conf: str = ""
+    real: bool = True
+    """Whether there are real containers. Otherwise pods have no cgroups, and nobody reads their files."""
+    sources: Sources = field(default_factory=Sources)
+    cgroup_driver: CgroupDriver = "cgroupfs"
+    unified: Mapping[str, str] = field(default_factory=dict)
+    """The cgroup v2 settings of every container."""
+    pod_max_pids: int | None = None
+
+
+def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Init containers, then containers, then ephemeral ones."""
+    spec = pod["spec"]
+    return [*spec.get("initContainers", ()), *spec["containers"], *spec.get("ephemeralContainers", ())]
+
+
+def container_hash(container: Mapping[str, Any]) -> str:
+    """A hash of the fields that require a new container when they change. Only the image can change in a running
+    pod."""
+    return _hash(container["name"], container.get("image", ""))
+
+
+@lru_cache(maxsize=1024)  # cached, because it is needed whenever a pod is checked
+def _hash(name: str, image: str) -> str:
+    return hashlib.sha256(json.dumps([name, image]).encode()).hexdigest()[:8]
+
+
+def pod_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    return node.pods_dir / str(pod["metadata"]["uid"])
+
+
+def log_dir(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    return node.logs_dir / log_dir_name(pod)
+
+
+def log_dir_name(pod: Mapping[str, Any]) -> str:
+    metadata = pod["metadata"]
+    return f"{metadata['namespace']}_{metadata['name']}_{metadata['uid']}"
+
+
+def hosts_path(node: NodeFacts, pod: Mapping[str, Any]) -> Path:
+    return pod_dir(node, pod) / "etc-hosts"
+
+
+def termination_file(node: NodeFacts, pod: Mapping[str, Any], container: str, attempt: int) -> Path:
+    return pod_dir(node, pod) / "containers" / container / str(attempt)
+
+
+def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
+    """(hostname, fully qualified domain or "")."""
+    spec, metadata = pod["spec"], pod["metadata"]
+    if spec.get("hostnameOverride"):
+        return _word(spec["hostnameOverride"]), ""
+    name = spec.get("hostname") or metadata["name"][:HOSTNAME_BYTES_MAX].rstrip("-.")
+    domain = ""
+    if spec.get("subdomain"):
+        domain = f"{spec['subdomain']}.{metadata['namespace']}.svc.{cluster_domain}"
+    return _word(name), _word(domain)
+
+
+def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
+    """(nameservers, searches, options). If there are several search or domain lines, the last one counts."""
+    servers: list[str] = []
+    searches: list[str] = []
+    options: list[str] = []
+    for line in text.splitlines():
+        words = line.split("#", 1)[0].split()
+        if not words or words[0].startswith(";"):
+            continue
+        if words[0] == "nameserver" and len(words) > 1:
+            servers.append(words[1])
+        elif words[0] in ("search", "domain"):
+            searches = [word.removesuffix(".") for word in words[1:] if word != "."]
+        elif words[0] == "options":
+            options = _merge_options(options, words[1:])
+    return servers, searches, options
+
+
+def _merge_options(old: Iterable[str], new: Iterable[str]) -> list[str]:
+    """A new option replaces an old one of the same name."""
+    by_name = {option.partition(":")[0]: option for option in new}
+    return [*(option for option in old if option.partition(":")[0] not in by_name), *by_name.values()]
+
+
+def _reachable_from_pods(server: str) -> bool:
+    """Loopback and IPv6 link-local addresses mean something else in a pod's network namespace."""
+    try:
+        address = ipaddress.ip_address(server)
+    except ValueError:
+        return False
+    return not (address.is_loopback or address.is_unspecified or (address.version == 6 and address.is_link_local))
+
+
+def _word(text: str) -> str:
+    """A user's text as one word of a hosts file or resolv.conf. Neither format has an escape for separators."""
+    return re.sub(r"[^!-~]|[#;]", "_", text)
+
+
+def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
+    """(servers, searches, options) for the pod's resolv.conf."""
+    spec = pod["spec"]
+    policy = spec.get("dnsPolicy") or "ClusterFirst"
+    servers, searches, options = parse_resolv_conf(node.resolv_conf)
+    cluster = policy == "ClusterFirstWithHostNet" or (policy == "ClusterFirst" and not spec.get("hostNetwork"))
+    if policy == "None":
+        servers, searches, options = [], [], []
+    elif cluster and node.cluster_dns:
+        servers = list(node.cluster_dns)
+        base = f"svc.{node.cluster_domain}"
+        searches = [f"{pod['metadata']['namespace']}.{base}", base, node.cluster_domain, *searches]
+        # The node's options are meant for its own DNS servers.
+        options = ["ndots:5"]
+    elif not spec.get("hostNetwork"):
+        # The cluster's DNS server runs on the host, so it can forward to a resolver that pods cannot reach.
+        servers = [server for server in servers if _reachable_from_pods(server)] or list(node.cluster_dns) or servers
+    if config := spec.get("dnsConfig"):
+        servers = [*servers, *(config.get("nameservers") or ())]
+        searches = [*searches, *(config.get("searches") or ())]
+        for option in config.get("options") or ():
+            value = option.get("value")
+            options = _merge_options(options, [f"{option['name']}:{value}" if value else option["name"]])
+    return _unique_words(servers)[:DNS_SERVERS_MAX], _fitting(_unique_words(searches)), _unique_words(options)
+
+
+def _fitting(searches: Sequence[str]) -> tuple[str, ...]:
+    """The search domains within the resolvers' limits. Some versions of glibc abort at a name that is too long."""
+    kept = [name for name in searches[:DNS_SEARCHES_MAX] if len(name) <= DNS_NAME_BYTES_MAX]
+    while len(" ".join(kept)) > DNS_SEARCH_LINE_BYTES_MAX:
+        kept.pop()
+    return tuple(kept)
+
+
+def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(map(_word, values)))
+
+
+def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
+    """/etc/hosts for the pod's containers. host_file: the node's file, for pods in its network namespace."""
+    spec = pod["spec"]
+    if spec.get("hostNetwork"):
+        text = "# Kubernetes-managed hosts file (host network).\n" + host_file
+    else:
+        name, domain = hostname(pod, cluster_domain)
+        names = f"{name}.{domain}\t{name}" if domain else name
+        lines = ["# Kubernetes-managed hosts file.", *LOCAL_HOSTS, *(f"{ip}\t{names}" for ip in ips)]
+        text = "\n".join(lines) + "\n"
+    if aliases := spec.get("hostAliases"):
+        text += "\n# Entries added by HostAliases.\n"
+        text += "".join("\t".join(map(_word, [a["ip"], *(a.get("hostnames") or ())])) + "\n" for a in aliases)
+    return text
+
+
+def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
+    metadata = pod["metadata"]
+    return {
+        POD_NAME: metadata["name"],
+        POD_NAMESPACE: metadata["namespace"],
+        POD_UID: metadata["uid"],
+        AGENT: instance,
+    }
+
+
+def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
+    """The pod's cgroup. Its sandbox and all of its containers are inside."""
+    return parent_path(node.instance, qos_class(pod), pod["metadata"]["uid"], node.cgroup_driver) if node.real else ""
+
+
+def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
+    """Raises ConfigError if the kernel would reject the hostname."""
+    metadata, spec = pod["metadata"], pod["spec"]
+    servers, searches, options = dns(pod, node)
+    name, domain = hostname(pod, node.cluster_domain)
+    ports = tuple(
+        PortMapping(p.get("protocol") or "TCP", p["containerPort"], p["hostPort"], p.get("hostIP") or "")
+        # The scheduler reserves no host ports for other init containers.
+        for c in (*filter(is_sidecar, spec.get("initContainers", ())), *spec["containers"])
+        for p in c.get("ports") or ()
+        if p.get("hostPort")
+    )
+    host_network = bool(spec.get("hostNetwork"))
+    full = f"{name}.{domain}" if spec.get("setHostnameAsFQDN") and domain else name
+    if len(full) > KERNEL_HOSTNAME_BYTES_MAX and not host_network:
+        raise ConfigError(
+            f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long "
+            f"({KERNEL_HOSTNAME_BYTES_MAX} characters is the max, {len(full)} characters requested)"
+        )
+    sysctls = {s["name"]: s["value"] for s in (spec.get("securityContext") or {}).get("sysctls") or ()}
+    return SandboxSpec(
+        name=metadata["name"],
+        namespace=metadata["namespace"],
+        uid=metadata["uid"],
+        attempt=attempt,
+        hostname="" if host_network else full,
+        log_directory=str(log_dir(node, pod)),
+        dns_servers=servers,
+        dns_searches=searches,
+        dns_options=options,
+        ports=() if host_network else ports,
+        labels={**(metadata.get("labels") or {}), **identity_labels(pod, node.instance)},
+        annotations=dict(metadata.get("annotations") or {}),
+        cgroup_parent=cgroup(pod, node),
+        namespaces=namespaces(pod),
+        security=sandbox_security(pod),
+        sysctls=sysctls,
+        limits=pod_limits(pod),
+    )
+
+
+def container_spec(
+    pod: Mapping[str, Any],
+    container: Mapping[str, Any],
+    attempt: int,
+    restarts: int,
+    image_id: str,
+    image: Image | None,
+    mounts: tuple[Mount, ...],
+    node: NodeFacts,
+) -> ContainerSpec:
+    """restarts: the restart count in the status; attempt: unique per container name within the pod.
+
+    Raises ConfigError in the same cases as kubelet's CreateContainerConfigError.
+    """
+    variables = environment.environment(pod, container, node.sources)
+    termination_path = container.get("terminationMessagePath") or "/dev/termination-log"
+    grace = pod["metadata"].get("deletionGracePeriodSeconds", pod["spec"].get("terminationGracePeriodSeconds", 30))
+    return ContainerSpec(
+        name=container["name"],
+        attempt=attempt,
+        image=image_id,
+        role=role(pod, container),
+        image_name=container.get("image", ""),
+        command=expand_all(container.get("command") or (), variables),
+        args=expand_all(container.get("args") or (), variables),
+        working_dir=container.get("workingDir") or "",
+        env=tuple(variables.items()),
+        mounts=mounts,
+        labels={**identity_labels(pod, node.instance), CONTAINER_NAME: container["name"]},
+        annotations={
+            CONTAINER_HASH: container_hash(container),
+            RESTART_COUNT: str(restarts),
+            TERMINATION_PATH: termination_path,
+            TERMINATION_POLICY: container.get("terminationMessagePolicy") or "File",
+            POD_GRACE: str(grace),
+        },
+        log_path=f"{container['name']}/{attempt}.log",
+        stdin=bool(container.get("stdin")),
+        stdin_once=bool(container.get("stdinOnce")),
+        tty=bool(container.get("tty")),
+        limits=container_limits(pod, container, node.memory_capacity, node.unified),
+        security=container_security(pod, container, image),
+        namespaces=namespaces(pod),
+    )
+
+
+def role(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Literal["main", "init", "sidecar"]:
+    if all(each["name"] != container["name"] for each in pod["spec"].get("initContainers") or ()):
+        return "main"
+    return "sidecar" if is_sidecar(container) else "init"
+
+
+def subpath(pod: Mapping[str, Any], container: Mapping[str, Any], mount: Mapping[str, Any], sources: Sources) -> str:
+    """The mount's subPath, or its expanded subPathExpr. Raises ConfigError if it leads outside the volume."""
+    path = str(mount.get("subPath") or "")
+    if expression := mount.get("subPathExpr"):
+        variables = environment.environment(pod, container, sources)
+        path = expand(expression, variables)
+        # An empty variable must not select the whole volume.
+        names = {found[1] for found in references(expression) if found.lastindex}
+        if missing := sorted(name for name in names if not variables.get(name)):
+            raise ConfigError(f"missing value for {', '.join(missing)}")
+    if path.startswith("/"):
+        raise ConfigError(f"error SubPath `{path}` must not be an absolute path")
+    if ".." in path.split("/"):
+        raise ConfigError(f"unable to provision SubPath `{path}`: must not contain '..'")
+    return path
+
+
+def referenced(pod: Mapping[str, Any]) -> set[tuple[str, str]]:
+    """(kind, name) of all API objects that the pod needs: ConfigMaps and Secrets for environment, volumes and image
+    pulls, and its RuntimeClass.
+    """
+    found: set[tuple[str, str]] = set()
+    for container in every_container(pod):
+        for source in container.get("envFrom") or ():
+            if ref := source.get("configMapRef"):
+                found.add(("ConfigMap", ref.get("name", "")))
+            if ref := source.get("secretRef"):
+                found.add(("Secret", ref.get("name", "")))
+        for variable in container.get("env") or ():
+            origin = variable.get("valueFrom") or {}
+            if ref := origin.get("configMapKeyRef"):
+                found.add(("ConfigMap", ref.get("name", "")))
+            if ref := origin.get("secretKeyRef"):
+                found.add(("Secret", ref.get("name", "")))
+    for volume in pod["spec"].get("volumes") or ():
+        for source in (volume, *((volume.get("projected") or {}).get("sources") or ())):
+            if ref := source.get("configMap"):
+                found.add(("ConfigMap", ref.get("name", "")))
+            if ref := source.get("secret"):
+                found.add(("Secret", ref.get("secretName") or ref.get("name", "")))
+    for ref in pod["spec"].get("imagePullSecrets") or ():
+        found.add(("Secret", ref.get("name", "")))
+    found.add(("RuntimeClass", pod["spec"].get("runtimeClassName") or ""))
+    return {(kind, name) for kind, name in found if name}

@@ -1,0 +1,151 @@
+"""In-place resize of pods: the resources that a spec asks for, those the node has allocated, and those in effect. Pure.
+
+    spec  --enough room on the node?-->  allocated  --cgroups and runtime-->  applied
+            not now: Deferred                         (or a restart, if the container's resizePolicy says so)
+            never: Infeasible
+
+The rest of the agent sees the pod with its allocated resources (`as_allocated`). After a restart of the agent, they
+are read from the pod's status. Source: Kubernetes 1.34, pkg/kubelet/allocation/allocation_manager.go,
+kuberuntime_manager.go (computePodResizeAction).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator, Mapping
+from fractions import Fraction
+from typing import Any, NamedTuple
+
+from knarr.kits.quantity import amount, milli, whole
+
+from ..runtime import Limits
+from .admission import Demands, admit, demands
+from .resources import is_sidecar
+
+Resources = Mapping[str, Any]
+NAMES = ("cpu", "memory")
+PENDING, IN_PROGRESS = "PodResizePending", "PodResizeInProgress"
+DEFERRED, INFEASIBLE, ERROR = "Deferred", "Infeasible", "Error"
+
+
+class Hindrance(NamedTuple):
+    """Why a resize is not finished: reason and message of the condition."""
+
+    reason: str
+    message: str
+
+
+def resizable(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    """Containers and sidecars."""
+    yield from (c for c in pod["spec"].get("initContainers") or () if is_sidecar(c))
+    yield from pod["spec"]["containers"]
+
+
+def amounts(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
+    """(request, limit) of one resource; 0 if there is none."""
+    resources = resources or {}
+    return amount(resources.get("requests"), name), amount(resources.get("limits"), name)
+
+
+def alike(one: Resources | None, other: Resources | None) -> bool:
+    """Whether CPU and memory are the same."""
+    return one == other or all(amounts(one, name) == amounts(other, name) for name in NAMES)
+
+
+def allocated(pod: Mapping[str, Any]) -> dict[str, Resources]:
+    """Allocated resources by container, from the status of a pod that was running before the agent started."""
+    found: dict[str, Resources] = {}
+    status = pod.get("status") or {}
+    entries = {e["name"]: e for f in ("containerStatuses", "initContainerStatuses") for e in status.get(f) or ()}
+    for container in resizable(pod):
+        entry = entries.get(container["name"]) or {}
+        told, spec = entry.get("resources") or {}, container.get("resources") or {}
+        if "running" not in (entry.get("state") or {}) or not told:
+            continue
+        requests = {**(told.get("requests") or {}), **(entry.get("allocatedResources") or {})}
+        given = dict(spec)
+        for part, have in (("requests", requests), ("limits", told.get("limits") or {})):
+            if part in spec:
+                given[part] = {**spec[part], **{name: have[name] for name in NAMES if name in have}}
+        found[container["name"]] = given
+    return found
+
+
+def as_allocated(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[str, Any]:
+    """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
+    if all(alike(c.get("resources"), given.get(c["name"], c.get("resources"))) for c in resizable(pod)):
+        return pod
+    spec = dict(pod["spec"])
+    for field in ("containers", "initContainers"):
+        if field in spec:
+            spec[field] = [
+                {**c, "resources": given[c["name"]]}
+                if c["name"] in given and not alike(c.get("resources"), given[c["name"]])
+                else c
+                for c in spec[field]
+            ]
+    return {**pod, "spec": spec}
+
+
+def hindrance(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[Demands]) -> Hindrance | None:
+    """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
+    own = demands(pod)
+    allocatable = (node.get("status") or {}).get("allocatable") or {}
+    cpu, memory = milli(amount(allocatable, "cpu")), whole(amount(allocatable, "memory"))
+    lacking = ""
+    if own.requests[1] > memory:
+        lacking = f"memory, requested: {own.requests[1]}, capacity: {memory}"
+    elif own.requests[0] > cpu:
+        lacking = f"cpu, requested: {own.requests[0]}, capacity: {cpu}"
+    if lacking:
+        return Hindrance(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
+    refused = admit(pod, node, others, ("*",), own)
+    return None if refused is None else Hindrance(DEFERRED, refused.message)
+
+
+def restarts(container: Mapping[str, Any], applied: Resources | None) -> bool:
+    """Whether the resizePolicy requires a restart for this change."""
+    policy = {p["resourceName"]: p.get("restartPolicy") for p in container.get("resizePolicy") or ()}
+    wanted = container.get("resources")
+    return any(policy.get(n) == "RestartContainer" and amounts(wanted, n) != amounts(applied, n) for n in NAMES)
+
+
+def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
+    """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
+    (_, new), (_, old) = amounts(container.get("resources"), "memory"), amounts(applied, "memory")
+    return whole(new) if (new < old or not old) and not restarts(container, applied) else 0
+
+
+def widest(one: Limits, other: Limits) -> Limits:
+    """Limits that allow both. The pod's cgroup has them during a resize, because it must never be below its
+    containers."""
+
+    def most(a: int, b: int) -> int:
+        return max(a, b) if a and b else 0
+
+    return Limits(
+        cpu_shares=max(one.cpu_shares, other.cpu_shares),
+        cpu_quota=most(one.cpu_quota, other.cpu_quota),
+        cpu_period=one.cpu_period or other.cpu_period,
+        memory=most(one.memory, other.memory),
+    )
+
+
+def conditions(pending: Hindrance | None, progress: Hindrance | None) -> list[dict[str, str]]:
+    """The conditions of a pod that is being resized, without times. progress: has no reason unless there was an
+    error."""
+    made = []
+    for kind, why in ((PENDING, pending), (IN_PROGRESS, progress)):
+        if why is not None:
+            words = {"reason": why.reason, "message": why.message}
+            made.append({"type": kind, "status": "True", **{k: v for k, v in words.items() if v}})
+    return made
+
+
+def completed(pod: Mapping[str, Any]) -> str:
+    """The message of the event ResizeCompleted."""
+    told = {
+        field: [{"name": c["name"], "resources": c.get("resources") or {}} for c in pod["spec"].get(field) or ()]
+        for field in ("initContainers", "containers")
+    }
+    return f"Pod resize completed: {json.dumps({k: v for k, v in told.items() if v}, separators=(',', ':'))}"

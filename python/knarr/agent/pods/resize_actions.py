@@ -1,0 +1,128 @@
+"""Resizes one pod: requests resources from the node and applies them. `resize` has the decisions."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from ..runtime import Container, ContainerState, RuntimeCallError
+from . import resize
+from .podspec import cgroup
+from .resize import Hindrance, Resources
+from .resources import container_limits, pod_limits
+from .shared import Shared
+
+RETRY_SECONDS = 5.0
+"""Time until a deferred or failed resize is tried again."""
+
+
+@dataclass
+class Resizer:
+    """applied: the resources in effect, by container id. given: the allocated resources, by container name.
+    restart(container, message): restarts it with its new resources. tell(reason, message): records an event."""
+
+    shared: Shared
+    uid: str
+    wanted: dict[str, Any]
+    restart: Callable[[Container, str], None]
+    tell: Callable[[str, str], None]
+    given: dict[str, Resources] = field(default_factory=dict)
+    applied: dict[str, Resources] = field(default_factory=dict)
+    pending: Hindrance | None = None
+    progress: Hindrance | None = None
+    due: float = 0.0
+
+    def __post_init__(self) -> None:
+        self.given = {c["name"]: c.get("resources") or {} for c in resize.resizable(self.wanted)}
+        self.given |= resize.allocated(self.wanted)
+        status = self.wanted.get("status") or {}
+        for name in ("containerStatuses", "initContainerStatuses"):
+            for entry in status.get(name) or ():
+                if entry.get("containerID") and entry.get("resources"):
+                    self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
+
+    def view(self, pod: dict[str, Any]) -> dict[str, Any]:
+        """A new revision of the pod, with the allocated resources."""
+        self.wanted = pod
+        return resize.as_allocated(pod, self.given)
+
+    def ask(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
+        """The pod with the resources that its spec asks for, if the node has room for them; otherwise `pod`."""
+        if resize.as_allocated(self.wanted, self.given) is self.wanted:
+            self.pending = None
+            return pod
+        if self.pending is not None and now < self.due:
+            return pod
+        self.pending = self.shared.hindrance(self.uid, self.wanted)
+        if self.pending is not None:
+            self.due = now + RETRY_SECONDS
+            return pod
+        self.given = {c["name"]: c.get("resources") or {} for c in resize.resizable(self.wanted)}
+        self.progress = Hindrance("", "")
+        self.due = 0.0
+        return {**self.wanted, "status": pod.get("status") or {}}
+
+    def started(self, container_id: str, resources: Resources | None) -> None:
+        self.applied[container_id] = resources or {}
+
+    def behind(self, pod: Mapping[str, Any], containers: Mapping[str, Container]) -> list[tuple[Any, Container]]:
+        """Running containers whose resources differ from the allocated ones, with their specs."""
+        if len(self.applied) > len(containers):
+            self.applied = {key: value for key, value in self.applied.items() if key in containers}
+        running = {c.name: c for c in containers.values() if c.state is ContainerState.RUNNING}
+        found = []
+        for spec in resize.resizable(pod):
+            container = running.get(spec["name"])
+            if container is None:
+                continue
+            has = self.applied.setdefault(container.id, spec.get("resources") or {})
+            if not resize.alike(has, spec.get("resources")):
+                found.append((spec, container))
+        return found
+
+    def wake_at(self) -> float:
+        return self.due if self.pending is not None or (self.progress and self.progress.reason) else math.inf
+
+    async def finish(self, pod: Mapping[str, Any]) -> None:
+        """All containers have their resources: set the final limits of the pod's cgroup."""
+        if self.shared.cgroups is not None:
+            facts = self.shared.facts()
+            await asyncio.to_thread(self.shared.cgroups.create, cgroup(pod, facts), pod_limits(pod), facts.pod_max_pids)
+        self.progress = None
+        self.tell("ResizeCompleted", resize.completed(pod))
+
+    async def apply(self, pod: Mapping[str, Any], behind: list[tuple[Any, Container]]) -> None:
+        """Apply the allocated resources to running containers."""
+        shared, facts = self.shared, self.shared.facts()
+        before = {spec["name"]: self.applied[container.id] for spec, container in behind}
+        try:
+            await self._check_memory(behind)
+            if shared.cgroups is not None:
+                room = resize.widest(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
+                await asyncio.to_thread(shared.cgroups.create, cgroup(pod, facts), room, facts.pod_max_pids)
+            for spec, container in behind:
+                if resize.restarts(spec, self.applied[container.id]):
+                    self.restart(container, f"Container {spec['name']} resize requires restart")
+                    continue
+                limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
+                await shared.runtime.update_container(container.id, limits)
+                self.applied[container.id] = spec.get("resources") or {}
+        except (RuntimeCallError, OSError) as error:
+            self.progress = Hindrance(resize.ERROR, str(error))
+            self.due = shared.clock() + RETRY_SECONDS
+
+    async def _check_memory(self, behind: list[tuple[Any, Container]]) -> None:
+        """A limit below a container's usage would get it killed, so the resize waits. Raises RuntimeCallError."""
+        limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in behind}
+        if not any(limits.values()):
+            return
+        used = {stats.id: stats.working_set for stats in await self.shared.runtime.stats()}
+        for _, container in behind:
+            if 0 < limits[container.id] <= used.get(container.id, 0):
+                raise RuntimeCallError(
+                    f'cannot decrease memory limits: attempting to set container "{container.name}" memory limit '
+                    f"({limits[container.id]}) below current usage ({used[container.id]})"
+                )

@@ -1,0 +1,123 @@
+"""Translates a pod's resources for the node: QoS class, cgroup values, OOM score. Pure.
+
+Source: Kubernetes 1.34, pkg/apis/core/v1/helper/qos, pkg/kubelet/cm/helpers_linux.go, pkg/kubelet/qos/policy.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from fractions import Fraction
+from typing import Any
+
+from knarr import pods
+from knarr.kits.quantity import amount, milli, whole
+
+from ..runtime import Limits
+
+QUOTA_PERIOD_US = 100_000
+QUOTA_MIN_US = 1_000
+SHARES_MIN, SHARES_MAX = 2, 262_144
+LIMIT_MAX = 2**63 - 1
+"""The API accepts larger quantities than a runtime's fields can hold."""
+GUARANTEED_OOM_SCORE = -997
+BESTEFFORT_OOM_SCORE = 1000
+SYSTEM_CRITICAL_PRIORITY = 2_000_000_000
+NODE_CRITICAL = "system-node-critical"
+
+
+def is_sidecar(container: Mapping[str, Any]) -> bool:
+    """Whether it is a restartable init container (a sidecar)."""
+    return container.get("restartPolicy") == "Always"
+
+
+def qos_class(pod: Mapping[str, Any]) -> str:
+    """Guaranteed, Burstable or BestEffort. The class that the API server set at creation has priority."""
+    return str(pod.get("status", {}).get("qosClass") or pods.qos_class(pod["spec"]))
+
+
+def shares(millicores: int) -> int:
+    return max(SHARES_MIN, min(SHARES_MAX, millicores * 1024 // 1000))
+
+
+def cpu_weight(cpu_shares: int) -> int:
+    """Shares of cgroup v1 (2 to 262144) as a weight of v2 (1 to 10000)."""
+    return 1 + (max(cpu_shares, SHARES_MIN) - SHARES_MIN) * 9999 // (SHARES_MAX - SHARES_MIN)
+
+
+def quota(millicores: int) -> int:
+    """CFS quota in us per QUOTA_PERIOD_US; 0 for no limit."""
+    return min(max(millicores * QUOTA_PERIOD_US // 1000, QUOTA_MIN_US), LIMIT_MAX) if millicores else 0
+
+
+def _amount(owner: Mapping[str, Any], part: str, name: str) -> Fraction:
+    """One of the "requests" or "limits" of a container or a pod's spec; 0 if it is not set."""
+    return amount((owner.get("resources") or {}).get(part), name)
+
+
+def container_limits(
+    pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int, unified: Mapping[str, str] | None = None
+) -> Limits:
+    """The container's cgroup values. memory_capacity: that of the node, in bytes. unified: files of cgroup v2."""
+    requests = (container.get("resources") or {}).get("requests") or {}
+    # Runtimes such as the JVM read their own cgroup, so a pod-level limit must show there too.
+    cpu_limit = milli(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))
+    memory = whole(_amount(container, "limits", "memory") or _amount(pod["spec"], "limits", "memory"))
+    cpu_request = milli(amount(requests, "cpu")) if "cpu" in requests else cpu_limit
+    return Limits(
+        cpu_shares=shares(cpu_request),
+        cpu_quota=quota(cpu_limit),
+        cpu_period=QUOTA_PERIOD_US if cpu_limit else 0,
+        memory=min(memory, LIMIT_MAX),
+        oom_score_adj=oom_score(pod, container, memory_capacity),
+        unified=unified or {},
+    )
+
+
+def pod_limits(pod: Mapping[str, Any]) -> Limits:
+    """The pod cgroup's values. It is limited only if the pod is, or every container, including init containers."""
+    spec = pod["spec"]
+    members = [*spec["containers"], *spec.get("initContainers", ())]
+
+    def limited(name: str) -> bool:
+        return bool(_amount(spec, "limits", name)) or all(_amount(c, "limits", name) for c in members)
+
+    limits = pods.pod_total(spec, "limits")
+    cpu_limit = limits["cpu"] if limited("cpu") else 0
+    return Limits(
+        cpu_shares=shares(pods.pod_total(spec, "requests")["cpu"]),
+        cpu_quota=quota(cpu_limit),
+        cpu_period=QUOTA_PERIOD_US,
+        memory=min(limits["memory"], LIMIT_MAX) if limited("memory") else 0,
+    )
+
+
+def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int) -> int:
+    spec = pod["spec"]
+    if (spec.get("priority") or 0) >= SYSTEM_CRITICAL_PRIORITY and spec.get("priorityClassName") == NODE_CRITICAL:
+        return GUARANTEED_OOM_SCORE
+    qos = qos_class(pod)
+    if qos == "Guaranteed":
+        return GUARANTEED_OOM_SCORE
+    if qos == "BestEffort":
+        return BESTEFFORT_OOM_SCORE
+    share = _memory_share(spec)
+
+    def score(one: Mapping[str, Any]) -> int:
+        value = 1000 - 1000 * (whole(_amount(one, "requests", "memory")) + share) // memory_capacity
+        if value < 1000 + GUARANTEED_OOM_SCORE:
+            return 1000 + GUARANTEED_OOM_SCORE
+        return BESTEFFORT_OOM_SCORE - 1 if value == BESTEFFORT_OOM_SCORE else value
+
+    if is_sidecar(container):
+        # A sidecar must not be killed earlier than the containers it serves.
+        return min(score(container), *(score(c) for c in pod["spec"]["containers"]))
+    return score(container)
+
+
+def _memory_share(spec: Mapping[str, Any]) -> int:
+    """Each container's part of the pod-level memory request that no container has requested, in bytes."""
+    request = whole(_amount(spec, "requests", "memory"))
+    if not request:
+        return 0
+    containers = {field: spec.get(field) or [] for field in ("containers", "initContainers")}
+    return (request - pods.pod_total(containers, "requests")["memory"]) // sum(map(len, containers.values()))

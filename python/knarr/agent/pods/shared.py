@@ -1,0 +1,51 @@
+"""The objects that all workers of a node share."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from knarr.client.protocol import Client
+
+from ..events import NodeRecorder
+from ..host.cgroups import Cgroups
+from ..images.pull import Images
+from ..log_store.collector import LogCollector
+from ..runtime import Runtime
+from .pleg import Worker
+from .podspec import NodeFacts
+from .referenced_objects import Objects, Tokens
+from .resize import Hindrance
+from .status import Host
+
+
+@dataclass
+class Shared:
+    """facts() and services() are called at each use, because their results change. hindrance(uid, pod): why
+    the node cannot give a running pod what its spec asks for, or None."""
+
+    runtime: Runtime
+    client: Client
+    recorder: NodeRecorder
+    images: Images
+    objects: Objects
+    tokens: Tokens
+    cgroups: Cgroups | None
+    host: Host
+    facts: Callable[[], NodeFacts]
+    services: Callable[[], tuple[Mapping[str, Any], ...]]
+    allocatable: Callable[[], Mapping[str, str]]
+    ended_unseen: Callable[[str], bool]
+    look: Callable[[Worker, str], Coroutine[Any, Any, None]]
+    hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
+    volumes_dir: Path
+    logs: LogCollector
+    mounts: bool = True
+    clock: Callable[[], float] = time.time
+    secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
+    running_pods: Callable[[], Iterable[Mapping[str, Any]]] = tuple
+    """The node's pods with a running container."""

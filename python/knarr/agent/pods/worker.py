@@ -1,0 +1,368 @@
+"""Runs one pod, as one task: it observes the pod, asks `step` what to do, starts the actions, and reports the
+status.
+
+The worker decides nothing itself. Whenever an action ends, it calls `step` again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from knarr.kits.tasks import Backoff, describe_error, supervise
+
+from ..node.pressure import is_critical
+from ..runtime import Container, ContainerState, Sandbox
+from ..volumes import in_disk_thread, unused
+from . import interrupted
+from . import step as steps
+from .actions import History, PodActions
+from .admission import demands
+from .observed import Observed, ProbeState, Rejection, deleting
+from .podspec import every_container, pod_dir, referenced
+from .probes import KINDS, ContainerProbes, Target
+from .resize import conditions
+from .shared import Shared
+from .status import OWNED, pod_status
+
+log = logging.getLogger(__name__)
+
+USAGE_PERIOD_SECONDS = 10.0
+EVICTION_GRACE_SECONDS = 1
+VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
+
+
+class PodWorker(PodActions):
+    """`update` and the `saw_*` methods bring news; `run` works until the pod is gone."""
+
+    def __init__(
+        self,
+        shared: Shared,
+        pod: dict[str, Any],
+        sandboxes: tuple[Sandbox, ...] = (),
+        containers: tuple[Container, ...] = (),
+    ) -> None:
+        super().__init__(shared, pod, sandboxes, containers)
+        self._volume_errors: dict[str, str] | None = None
+        self._volumes_due = 0.0
+        self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
+        self._usage_due = 0.0
+        self.demands = demands(pod)
+        self.probe_counts: Counter[tuple[str, str, str]] = Counter()
+        self._status: dict[str, Any] = dict(pod.get("status") or {})
+        self._shutdown_grace: int | None = None
+        self._stopped = asyncio.Event()
+
+    @property
+    def ended(self) -> bool:
+        """Whether what it held is free: it has ended, or its object is gone, however long its containers take to
+        follow. The scheduler gives it away at the same moment."""
+        return self._gone or (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+
+    # News
+
+    def update(self, pod: dict[str, Any]) -> None:
+        """Another revision of the object."""
+        self._reporter.seen(pod)
+        before, self.pod = self.pod, (pod := self._resizer.view(pod))
+        others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED]
+        ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED]
+        self._status["conditions"] = [*ours, *others]
+        changed = any(before["metadata"].get(k) != pod["metadata"].get(k) for k in ("labels", "annotations"))
+        if before["spec"] != pod["spec"] or changed:
+            self._spec_changed()
+            self._reset_backoffs(before)
+        self._latch.set()
+
+    def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
+        """A container with a new image does not wait for the failures of the old one."""
+        images = {c["name"]: c.get("image") for c in every_container(before)}
+        for container in every_container(self.pod):
+            if container.get("image") != images.get(name := container["name"]):
+                self._histories[name] = History(restarting=self._histories[name].restarting)
+
+    def _spec_changed(self) -> None:
+        self._wanted = referenced(self.pod)
+        self.demands = demands(self.pod)
+        self._volumes.update(self._context())
+        self._volumes_due = 0.0
+
+    def deleted(self) -> None:
+        """The object is no longer in the API."""
+        self._gone = True
+        self._latch.set()
+
+    def reject(self, rejection: Rejection) -> None:
+        self._rejection = rejection
+        self._latch.set()
+
+    def evict(self, message: str, disruption: bool = False) -> None:
+        """End the pod at once, for the node's sake, unless it is critical."""
+        if self._rejection is None and not is_critical(self.pod):
+            self._tell("Warning", "Evicted", message)
+            self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
+
+    async def shut_down(self, grace_max: int) -> None:
+        """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
+        running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
+        # A container that always restarts does so whatever its exit code is.
+        if running and self.pod["spec"].get("restartPolicy", "Always") != "Always":
+            self._interrupted |= running
+            try:
+                await asyncio.to_thread(interrupted.write, pod_dir(self._shared.facts(), self.pod), self._interrupted)
+            except OSError as error:
+                log.warning("could not record the interrupted containers: pod=%s error=%s", self.name, error)
+        self._shutdown_grace = grace_max
+        self._cancel("start", "sandbox")
+        self._latch.set()
+        await self._stopped.wait()
+
+    async def reported(self) -> None:
+        """Wait until the API server has the pod's status."""
+        await self._reporter.flushed()
+
+    async def remove_dead(self) -> None:
+        """The records of a pod that has ended, with what its containers wrote: the disk is short."""
+        if (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
+            for container in [c for c in self.containers.values() if c.state is ContainerState.EXITED]:
+                await self._remove_container(container.id)
+
+    def objects_changed(self) -> None:
+        """A ConfigMap or Secret the pod uses is there, or different, or gone."""
+        self._volumes_due = 0.0
+        for history in self._histories.values():
+            if history.failure is not None and history.failure.reason == "CreateContainerConfigError":
+                history.failure = None
+        self._latch.set()
+
+    # The loop
+
+    async def run(self) -> None:
+        """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
+        self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+        self._tasks.supervise(f"pod/{self.name}/status", self._reporter.run, critical=False)
+        try:
+            await supervise(f"pod/{self.name}", self._loop, critical=False)
+        finally:
+            self._stopped.set()
+            for _, probes in self._probes():
+                await probes.close()
+            await self._tasks.close()
+
+    async def _loop(self) -> None:
+        clock = self._shared.clock
+        try:
+            while not self.finished:
+                wake = self._sync(clock())
+                await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
+                error, self._action_error = self._action_error, None
+                if error is not None:
+                    raise error
+        except Exception as failure:
+            self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
+            raise
+
+    def _sync(self, now: float) -> float:
+        """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
+        self._shared.logs.observe(self.pod, self.containers.values())
+        if self._unread_messages():
+            # A container's end is reported once, and the cleanup removes its files.
+            self._once("messages", "", self._read_messages)
+            return math.inf
+        wake = min(self._resize_step(now), self._volumes_step(now))
+        decision = steps.step(self.pod, self._observe(), now)
+        self._sync_probes()
+        self._show(decision, now)
+        self._release_kills(decision.actions)
+        for action in decision.actions:
+            self.begin(action)
+        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._doing):
+            self._stopped.set()
+        return min(wake, decision.wake_at, self._usage_step(now))
+
+    def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
+        super()._action_failed(key, error)
+        if key[0] == "volumes":
+            self._volumes_due = 0.0
+
+    def _dead_sandboxes(self) -> frozenset[str]:
+        if ("sandbox", "") in self._doing:
+            return frozenset()  # the runtime may list the new one before it is ready
+        return frozenset(s.id for s in self.sandboxes.values() if not s.ready) - self._stopped_sandboxes
+
+    def _probe_states(self) -> dict[str, ProbeState]:
+        if self._shutdown_grace is not None:
+            # Services stop sending new connections during the grace period, as they do for a deleted pod.
+            return dict.fromkeys(self.containers, ProbeState(ready=False))
+        return {cid: probes.state for cid, probes in self._probes()}
+
+    def _observe(self) -> Observed:
+        by_name: dict[str, list[Container]] = {}
+        for container in self.containers.values():
+            shown = interrupted.as_failed(container) if container.id in self._interrupted else container
+            if container.id in self._runs and (message := self._runs[container.id].message):
+                shown = replace(shown, message=message)
+            by_name.setdefault(container.name, []).append(shown)
+        for found in by_name.values():
+            found.sort(key=lambda c: (c.attempt, c.created_at), reverse=True)
+        return Observed(
+            sandboxes=tuple(sorted(self.sandboxes.values(), key=lambda s: (s.attempt, s.created_at), reverse=True)),
+            containers={name: tuple(found) for name, found in by_name.items()},
+            probes=self._probe_states(),
+            failures={name: one.failure for name, one in self._histories.items() if one.failure},
+            backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
+            rejection=self._rejection,
+            sandbox_retry_at=self._sandbox_retry_at,
+            volumes_ready=self._volume_errors == {},
+            volumes_failed=bool(self._volume_errors),
+            cleaned=self._cleaned,
+            gone=self._gone,
+            restarting=frozenset(name for name, one in self._histories.items() if one.restarting),
+            hooks=frozenset(cid for cid, run in self._runs.items() if run.post_start),
+            resources=self._resizer.applied,
+            resize=tuple(conditions(self._resizer.pending, self._resizer.progress)),
+            dead=self._dead_sandboxes(),
+            shutdown_grace=self._shutdown_grace,
+        )
+
+    def _show(self, decision: steps.Decision, now: float) -> None:
+        """Compute the status and offer it; tell of back-offs that begin."""
+        for name in decision.waiting:
+            if not self._histories[name].told_backoff:
+                self._histories[name].told_backoff = True
+                metadata = self.pod["metadata"]
+                where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
+                text = f"Back-off restarting failed container {name} in pod {where}"
+                self._tell("Warning", "BackOff", text, name)
+        observed = self._observe()
+        observed = replace(observed, failures={**observed.failures, **decision.waiting})
+        pod = {**self.pod, "status": self._status}
+        self._status = pod_status(pod, observed, self._shared.host, now)
+        self.pod = {**self.pod, "status": self._status}
+        if not self._gone:
+            self._reporter.offer(self._status)
+
+    # Resources
+
+    def _resize_step(self, now: float) -> float:
+        """Take what the spec asks for if the node has it, and give it to the containers; returns when to look again."""
+        resizer = self._resizer
+        if self.ended or deleting(self.pod) or self._rejection is not None:
+            return math.inf
+        pod = resizer.ask(self.pod, now)
+        if pod is not self.pod:
+            self.pod = pod
+            self._spec_changed()
+        behind = resizer.behind(self.pod, self.containers)
+        if ("resize", "") in self._doing or now < resizer.due:
+            return resizer.wake_at()
+        if any(("kill", container.id) in self._doing for _, container in behind):
+            return math.inf  # the end of the kill wakes the worker
+        if behind:
+            self._spawn(("resize", ""), resizer.apply(self.pod, behind))
+        elif resizer.progress is not None:
+            self._spawn(("resize", ""), resizer.finish(self.pod))
+        return resizer.wake_at()
+
+    # Volumes
+
+    def _volumes_step(self, now: float) -> float:
+        """Set up or refresh what is due; returns when to look again."""
+        ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
+        if ended or self._status.get("phase") in ("Succeeded", "Failed"):
+            return math.inf
+        if ("volumes", "") in self._doing:
+            return math.inf  # its end wakes the worker
+        if now < self._volumes_due:
+            return self._volumes_due
+        self._volumes_due = math.inf
+        self._spawn(("volumes", ""), self._setup_volumes())
+        return math.inf
+
+    async def _setup_volumes(self) -> None:
+        shared = self._shared
+        shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+        await shared.objects.synced(self.uid)
+        errors = await self._volumes.setup(unused(self.pod))
+        if not errors:
+            # what failed is tried again after a pause, its renewal, that may be overdue, with it
+            self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
+        for name, message in errors.items():
+            if self._volume_errors is None or self._volume_errors.get(name) != message:
+                self._tell("Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}')
+        if errors and self._volume_errors == {}:
+            # Mounted volumes stay as they are while a source is missing: containers go on with the old content.
+            errors = {}
+            self._volumes_due = min(self._volumes_due, shared.clock() + VOLUME_RETRY_LAST)
+        elif errors:
+            self._volumes_due = min(self._volumes_due, shared.clock() + self._volume_retry.next())
+        else:
+            self._volume_retry.reset()
+        self._volume_errors = errors
+
+    def _usage_step(self, now: float) -> float:
+        if self._rejection is not None or self._gone or not self._volumes.limited():
+            return math.inf
+        if now >= self._usage_due:
+            self._usage_due = now + USAGE_PERIOD_SECONDS
+            self._once("usage", "", self._check_usage)
+        return self._usage_due
+
+    async def _check_usage(self) -> None:
+        over = await in_disk_thread(self._volumes.over_limit)
+        if over is not None:
+            text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
+            self.evict(text)
+
+    # Probes
+
+    def _probes(self) -> list[tuple[str, ContainerProbes]]:
+        """Those under way, by container id."""
+        return [(cid, run.probes) for cid, run in self._runs.items() if run.probes is not None]
+
+    def _sync_probes(self) -> None:
+        wanted: dict[str, tuple[Container, Mapping[str, Any]]] = {}
+        if not self._gone and self._shutdown_grace is None:
+            specs = {c["name"]: c for c in every_container(self.pod)}
+            for container in self.containers.values():
+                spec = specs.get(container.name)
+                if spec is None or container.state is not ContainerState.RUNNING or self._runs[container.id].post_start:
+                    continue
+                if any(f"{kind}Probe" in spec for kind in KINDS):
+                    wanted[container.id] = (container, spec)
+        for cid, probes in self._probes():
+            if cid not in wanted:
+                self._runs[cid].probes = None
+                self._tasks.spawn(probes.close(), "probes-end")
+        for cid, (container, spec) in wanted.items():
+            if self._runs[cid].probes is None:
+                self._runs[cid].probes = self._start_probes(container, spec)
+        if deleting(self.pod) or self._rejection is not None:
+            for _, probes in self._probes():
+                probes.only_readiness()
+
+    def _start_probes(self, container: Container, spec: Mapping[str, Any]) -> ContainerProbes:
+        def unhealthy(reason: str, text: str) -> None:
+            self._tell("Warning", reason, text, spec["name"])
+
+        entries = (*(self._status.get("containerStatuses") or ()), *(self._status.get("initContainerStatuses") or ()))
+        before: Mapping[str, Any] = next(
+            (e for e in entries if e.get("containerID", "").endswith(f"://{container.id}")), {}
+        )
+        ips = self._sources().pod_ips
+        return ContainerProbes(
+            self._shared.runtime,
+            Target(container.id, ips[0] if ips else "127.0.0.1", spec),
+            container.started_at / 1e9,
+            self._shared.clock,
+            self._latch.set,
+            unhealthy,
+            started=bool(before.get("started")),
+            ready=bool(before.get("ready")),
+            counts=self.probe_counts,
+        )

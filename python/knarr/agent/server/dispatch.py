@@ -1,0 +1,122 @@
+"""Passes calls of the node server from the core's threads to the agent's event loop, and the responses back."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from knarr.kits.response_stream import pump
+from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
+
+from ..config import AgentConfig
+from ..errors import AgentError
+from .access import Access, Asker
+from .handlers import Chunks, Handlers, Upgrade, Whole
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+log = logging.getLogger(__name__)
+
+CERTIFICATE_CHECK_SECONDS = 10.0
+
+
+class Bridge:
+    """`call` is what the core invokes, on any thread; everything else happens in the loop it was made in."""
+
+    def __init__(self, handlers: Handlers, access: Access) -> None:
+        self._handlers, self._access = handlers, access
+        self._loop = asyncio.get_running_loop()
+        self._tasks = TaskSet("node-server")
+
+    def call(self, call: Any) -> None:
+        self._loop.call_soon_threadsafe(self._begin, call)
+
+    def _begin(self, call: Any) -> None:
+        self._tasks.spawn(self._answer(call), call.request.path)
+
+    async def _answer(self, call: Any) -> None:
+        request = call.request
+        query: dict[str, list[str]] = {}
+        for name, value in request.query:
+            query.setdefault(name, []).append(value)
+        asker = Asker(request.user.name, tuple(request.user.groups))
+        if (denied := await self._access.check(asker, request.headers, request.method, request.path)) is not None:
+            call.respond(denied.code, "text/plain; charset=utf-8", denied.message.encode())
+            return
+        answer = await self._handlers.handle(request.method, request.path, query)
+        match answer:
+            case Whole(code, content_type, body):
+                call.respond(code, content_type, body)
+            case Upgrade(url):
+                call.proxy(url)
+            case Chunks(content_type, _):
+                call.begin(200, content_type)
+                try:
+                    await pump(call, answer.chunks)
+                except OSError as error:
+                    log.info("a log ended early: error=%s", error)
+                finally:
+                    call.end()
+
+    async def close(self) -> None:
+        await self._tasks.close()
+
+
+def written(path: Path) -> int:
+    """When a file was written; 0 where it cannot be seen."""
+    try:
+        return path.stat().st_mtime_ns
+    except OSError:
+        return 0
+
+
+class NodeApi:
+    """The HTTPS server of the node, where the configuration asks for one."""
+
+    def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
+        self._config, self._bridge = config, Bridge(handlers, access)
+        self._stop: Callable[[], None] | None = None
+        self._tasks = TaskSet("node-certificate")
+
+    def start(self, health: TaskHealth | None = None) -> None:
+        """Raises AgentError when the port is taken or a file cannot be read."""
+        config = self._config
+        if not config.port or config.tls_cert is None or config.tls_key is None or config.client_ca is None:
+            return
+        from knarr._core import NodeServer
+
+        files = (str(config.tls_cert), str(config.tls_key), str(config.client_ca))
+        try:
+            server = NodeServer(config.bind, config.port, *files, self._bridge.call)
+            server.start()
+        except (OSError, ValueError) as error:
+            hint = f"if another kubelet or agent uses this address, choose a port other than {config.port}"
+            raise AgentError(f"the node server cannot start: {error}", hint) from None
+        self._stop = server.stop
+        renew = partial(self._renew, config.tls_cert, server.reload_certificate)
+        self._tasks.supervise("node-certificate", renew, critical=False, health=health)
+
+    async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
+        """New connections are shown the certificate that the file has by now."""
+        shown = written(certificate)
+        while True:
+            await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
+            if (now := written(certificate)) == shown:
+                continue
+            try:
+                reload()
+                shown = now
+                report_healthy()
+            except (OSError, ValueError) as error:  # its key may be being written: the next look takes both
+                log.warning("could not load the renewed certificate: error=%s", error)
+                report_failure(f"could not load the renewed certificate: {error}")
+
+    async def close(self) -> None:
+        await self._tasks.close()
+        if self._stop is not None:
+            await asyncio.to_thread(self._stop)
+        await self._bridge.close()

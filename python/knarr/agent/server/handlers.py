@@ -1,0 +1,332 @@
+"""The node's HTTPS API, as a kubelet has it on port 10250. These are plain functions, which know nothing about
+sockets or TLS.
+
+| path | answer |
+| --- | --- |
+| /healthz, /pods, /stats/summary | Whole |
+| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes | Whole, in Prometheus' text format |
+| /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
+| /logSearch | Chunks: lines of the log store, as JSON |
+| /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
+| /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
+| /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
+
+Source: Kubernetes 1.34, pkg/kubelet/server/server.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Protocol
+
+from knarr.client import ApiError
+from knarr.kits import tree
+from knarr.kits.log_query import LogQuery
+
+from ..host.cgroups import Cgroups
+from ..log_store.search import CONTENT_TYPE, TooManySearches
+from ..node.status import Machine
+from ..pods.container_start import log_path
+from ..pods.podspec import NodeFacts, cgroup, every_container
+from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
+from ..volumes import in_disk_thread
+from . import metrics
+from .access import segments
+from .logs import LogOptions, read
+from .metrics import NodeUsage, PodUsage
+
+Query = Mapping[str, Sequence[str]]
+RELEASED = "released.knarr.dev/"
+"""Followed by a volume's name: the annotation of the Node by which the provisioner permits its removal."""
+_ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes")
+WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
+"""What is said in place of a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
+
+
+@dataclass(frozen=True)
+class Whole:
+    code: int
+    content_type: str
+    body: bytes
+
+
+@dataclass(frozen=True)
+class Chunks:
+    """The body comes in pieces; the first is there before the head is sent, so that errors still can be."""
+
+    content_type: str
+    chunks: AsyncIterator[bytes]
+
+
+@dataclass(frozen=True)
+class Upgrade:
+    """Pass the client's request on to this URL, bytes both ways."""
+
+    url: str
+
+
+class PodView(Protocol):
+    """The part of a pod's worker that is shown here."""
+
+    pod: dict[str, Any]
+    sandboxes: dict[str, Sandbox]
+    containers: dict[str, Container]
+
+    @property
+    def probe_counts(self) -> Mapping[tuple[str, str, str], int]:
+        """By container, kind of probe and result."""
+        ...
+
+
+class Handlers:
+    """pods(): the workers. machine(): the last measurement. volumes_dir: where `local-path` volumes are."""
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        facts: Callable[[], NodeFacts],
+        pods: Callable[[], Sequence[PodView]],
+        machine: Callable[[], Machine],
+        counters: Callable[[], Mapping[str, float]],
+        volumes_dir: Path,
+    ) -> None:
+        self._runtime, self._facts, self._pods = runtime, facts, pods
+        self._machine, self._counters = machine, counters
+        self._volumes_dir = volumes_dir
+        self._started = time.time()
+        self.cgroups: Cgroups | None = None
+        self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
+        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
+        self.search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None
+
+    async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
+        """Never raises for what a client sent."""
+        parts = segments(path)
+        # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
+        if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
+            return _text(405, "405: Method Not Allowed")
+        try:
+            return await self._route(method, parts, query)
+        except LookupError as error:
+            return _text(404, str(error.args[0] if error.args else error))
+        except ValueError as error:
+            return _text(400, str(error))
+        except TooManySearches as error:
+            return _text(429, str(error))
+        except RuntimeCallError as error:
+            return _text(404 if error.not_found else 500, str(error))
+
+    async def _route(self, method: str, parts: list[str], query: Query) -> Whole | Chunks | Upgrade:
+        match parts:
+            case ["healthz"] | ["healthz", "ping"]:
+                return _text(200, "ok")
+            case ["pods"]:
+                items = [{k: v for k, v in p.pod.items() if k not in ("kind", "apiVersion")} for p in self._pods()]
+                return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
+            case ["metrics"]:
+                return _metrics("".join(f"{name} {value!r}\n" for name, value in sorted(self._counters().items())))
+            case ["metrics", "resource"]:
+                pods = await self._usage()
+                return _metrics(metrics.text(metrics.resource(self._node(pods), pods)))
+            case ["metrics", "cadvisor"]:
+                pods = await self._usage(details=True)
+                return _metrics(metrics.text(metrics.cadvisor(self._node(pods), pods)))
+            case ["metrics", "probes"]:
+                return _metrics(metrics.text(metrics.probes(self._probe_counts())))
+            case ["stats", "summary"]:
+                pods = await self._usage(details=True)
+                return _json(metrics.summary(self._node(pods), pods))
+            case ["containerLogs", namespace, pod, container]:
+                return self._logs(self._pod(namespace, pod), container, query)
+            case ["logSearch"] if self.search_logs is not None:
+                params = [(name, value) for name, values in query.items() for value in values]
+                return Chunks(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
+            case ["volumes", name, "remove"] if method == "POST":
+                return await self._remove_volume(name)
+            case ["images", digest] if self.export is not None:
+                return Chunks("application/x-tar", await self.export(digest))
+            case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
+                view = self._pod(namespace, pod, rest[0] if len(rest) == 2 else "")
+                return await self._stream(verb, view, rest[-1], query)
+            case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
+                return await self._forward(self._pod(namespace, pod, rest[0] if rest else ""), query)
+        return _text(404, "404 page not found\n")
+
+    async def _remove_volume(self, name: str) -> Whole:
+        """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""
+        folder = self._volumes_dir / name
+        if folder.parent != self._volumes_dir or name in (".", ".."):
+            raise ValueError(f"not a volume name: {name}")
+        try:
+            if folder.exists():
+                metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
+                if RELEASED + name not in (metadata.get("annotations") or {}):
+                    return _text(403, f"volume {name} has not been released")
+                await in_disk_thread(lambda: tree.remove(folder))
+        except (ApiError, OSError) as error:
+            return _text(500, f"cannot remove volume {name}: {error}")
+        return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
+
+    def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:
+        def is_meant(view: PodView) -> bool:
+            metadata = view.pod["metadata"]
+            return (metadata["namespace"], metadata["name"]) == (namespace, name) and uid in ("", metadata["uid"])
+
+        found = [view for view in self._pods() if is_meant(view)]
+        if not found:
+            raise LookupError("pod does not exist")
+        # A deleted pod may still be on its way out when a newer one has its name.
+        return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
+
+    def _container(self, view: PodView, name: str, previous: bool = False) -> Container:
+        if all(c["name"] != name for c in every_container(view.pod)):
+            metadata = view.pod["metadata"]
+            raise LookupError(f'container "{name}" not found in pod "{metadata["name"]}"')
+        where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
+        if previous:
+            # What the status tells last of: while the next start is waited for, the one that ended just now.
+            last = ((_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get("containerID") or ""
+            found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
+            if not found:
+                raise ValueError(f"previous terminated {where} not found")
+            return found[0]
+        found = [c for c in view.containers.values() if c.name == name and c.state is not ContainerState.CREATED]
+        if not found:
+            reason = ((_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
+            reason = str(reason or "ContainerCreating")
+            raise ValueError(f"{where} is waiting to start: {WAITING.get(reason, reason)}")
+        return max(found, key=lambda c: (c.attempt, c.created_at))
+
+    def _logs(self, view: PodView, name: str, query: Query) -> Chunks:
+        flat = {k: v[-1] for k, v in query.items() if v}
+        options = LogOptions.parse(flat, time.time())
+        container = self._container(view, name, flat.get("previous", "") in ("true", "1"))
+
+        async def running() -> bool:
+            known = view.containers.get(container.id)
+            return known is not None and known.state is ContainerState.RUNNING
+
+        path = log_path(self._facts(), view.pod, container)
+        if not path.exists():
+            raise LookupError(f"failed to open log file: {path.name}: no such file or directory")
+        return Chunks("text/plain", read(path, options, running))
+
+    async def _stream(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
+        container = self._container(view, name)
+        if container.state is not ContainerState.RUNNING:
+            raise LookupError(f'container not found ("{name}")')
+
+        def flag(*names: str) -> bool:
+            return any((query.get(n) or [""])[-1] in ("1", "true") for n in names)
+
+        tty = flag("tty")
+        stdin, stdout = flag("input", "stdin"), flag("output", "stdout")
+        # A terminal has one output; the CRI refuses stderr beside it.
+        stderr = flag("error", "stderr") and not tty
+        if not (stdin or stdout or stderr):
+            raise ValueError("you must specify at least 1 of stdin, stdout, stderr")
+        if verb == "attach":
+            url = await self._runtime.attach_url(container.id, tty=tty, stdin=stdin, stdout=stdout, stderr=stderr)
+            return Upgrade(url)
+        command = list(query.get("command") or ())
+        if not command:
+            raise ValueError("you must specify at least one command for the container")
+        url = await self._runtime.exec_url(container.id, command, tty=tty, stdin=stdin, stdout=stdout, stderr=stderr)
+        return Upgrade(url)
+
+    async def _forward(self, view: PodView, query: Query) -> Upgrade:
+        ready = [s for s in view.sandboxes.values() if s.ready]
+        if not ready:
+            raise LookupError("pod is not running")
+        ports = []
+        for text in (p for value in (*query.get("port", ()), *query.get("ports", ())) for p in value.split(",")):
+            if not text.isdecimal() or not 0 < int(text) < 65536:
+                raise ValueError(f"invalid port {text!r}")
+            ports.append(int(text))
+        return Upgrade(await self._runtime.port_forward_url(max(ready, key=lambda s: s.attempt).id, ports))
+
+    def _probe_counts(self) -> dict[tuple[tuple[str, str], ...], int]:
+        found: dict[tuple[tuple[str, str], ...], int] = {}
+        for view in self._pods():
+            metadata = view.pod["metadata"]
+            where = (("namespace", metadata["namespace"]), ("pod", metadata["name"]), ("pod_uid", metadata["uid"]))
+            for (container, kind, result), count in view.probe_counts.items():
+                found[("container", container), *where, ("probe_type", kind), ("result", result)] = count
+        return found
+
+    async def _usage(self, details: bool = False) -> list[PodUsage]:
+        """Of all pods; details: of their cgroups and networks too."""
+        by_id = {s.id: s for s in await self._runtime.stats()}
+        found = []
+        for view in self._pods():
+            ready = max((s for s in view.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
+            used = [(c, by_id[i]) for i, c in view.containers.items() if i in by_id]
+            usage = PodUsage(view.pod, used, ready.id if ready else "", cgroup(view.pod, self._facts()))
+            found.append(usage)
+        if not details or self.cgroups is None:
+            return found
+        return await asyncio.to_thread(_with_details, self.cgroups, found)
+
+    def _node(self, pods: Sequence[PodUsage]) -> NodeUsage:
+        """A hollow node uses what its pods do: others share the machine."""
+        machine, facts = self._machine(), self._facts()
+        return NodeUsage(
+            name=facts.name,
+            at=time.time_ns(),
+            started_at=int(self._started * 1e9),
+            cpus=machine.cpus,
+            cpu_ns=int(node_cpu_seconds() * 1e9) if facts.real else sum(pod.cpu_ns for pod in pods),
+            memory=machine.memory,
+            working_set=machine.memory - machine.memory_available if facts.real else sum(p.working_set for p in pods),
+            disk=machine.disk,
+            disk_available=machine.disk_available,
+            pids=machine.pids,
+            pids_max=machine.pids_max,
+        )
+
+
+def _with_details(cgroups: Cgroups, pods: Sequence[PodUsage]) -> list[PodUsage]:
+    return [
+        replace(
+            pod,
+            accounts={c.id: cgroups.accounts(f"{pod.cgroup}/{c.id}") for c, _ in pod.containers},
+            interfaces=()
+            if pod.pod["spec"].get("hostNetwork") or not pod.sandbox
+            else cgroups.interfaces(f"{pod.cgroup}/{pod.sandbox}"),
+        )
+        for pod in pods
+    ]
+
+
+def _status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
+    """The container's entry of the pod's status, or {}."""
+    status = pod.get("status") or {}
+    lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
+
+
+def node_cpu_seconds() -> float:
+    """CPU time the machine has used since it started: user, nice, system, irq, softirq, steal."""
+    import os
+
+    with open("/proc/stat") as file:
+        fields = [int(word) for word in file.readline().split()[1:9]]
+    used = sum(fields) - fields[3] - fields[4]
+    return used / os.sysconf("SC_CLK_TCK")
+
+
+def _text(code: int, text: str) -> Whole:
+    return Whole(code, "text/plain; charset=utf-8", text.encode())
+
+
+def _json(value: Any) -> Whole:
+    return Whole(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
+
+
+def _metrics(text: str) -> Whole:
+    return Whole(200, "text/plain; version=0.0.4; charset=utf-8", text.encode())

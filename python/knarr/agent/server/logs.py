@@ -1,0 +1,241 @@
+"""Container logs: reads the CRI's and Docker's log files for kubectl, and rotates the CRI's.
+
+    2026-11-23T20:15:00.123456789Z stdout F the line        F: whole line, P: part of one that is too long
+    {"log":"the line\\n","stream":"stdout","time":"2026-11-23T20:15:00.123456789Z"}      without \\n: a part
+
+Source: pkg/kubelet/kuberuntime/logs/logs.go, pkg/kubelet/logs/container_log_manager.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import json
+import logging
+import os
+import shutil
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import BinaryIO
+
+from ..volumes import in_disk_thread
+
+log = logging.getLogger(__name__)
+
+BLOCK_BYTES = 64 << 10
+FOLLOW_SECONDS = 0.1
+"""How often a followed file is checked, with a stat(2)."""
+_FRACTION_DIGITS = 9
+
+
+@dataclass(frozen=True)
+class LogOptions:
+    """since: RFC 3339 text to which the lines' times are compared, or "". tail, limit_bytes: None for no limit."""
+
+    follow: bool = False
+    timestamps: bool = False
+    tail: int | None = None
+    since: str = ""
+    limit_bytes: int | None = None
+
+    @staticmethod
+    def parse(query: Mapping[str, str], now: float) -> LogOptions:
+        """Parse the query of /containerLogs. Raises ValueError with the reason."""
+
+        def number(name: str, least: int) -> int | None:
+            if name not in query:
+                return None
+            value = int(query[name])
+            if value < least:
+                raise ValueError(f"{name}: must be greater than or equal to {least}")
+            return value
+
+        since = ""
+        if (seconds := number("sinceSeconds", 1)) is not None:
+            since = normal_time(now - seconds)
+        elif query.get("sinceTime"):
+            since = normal_time(datetime.fromisoformat(query["sinceTime"].replace("Z", "+00:00")).timestamp())
+        return LogOptions(
+            follow=query.get("follow", "") in ("true", "1"),
+            timestamps=query.get("timestamps", "") in ("true", "1"),
+            tail=number("tailLines", 0),
+            since=since,
+            limit_bytes=number("limitBytes", 1),
+        )
+
+
+def normal_time(wall: float) -> str:
+    """Wall seconds in the format of the CRI, in UTC. Such texts can be compared like times."""
+    whole, fraction = divmod(round(wall * 1e9), 1_000_000_000)
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(whole)) + f".{fraction:09d}Z"
+
+
+def _utc(stamp: bytes) -> str:
+    """A line's time in that format; other time zones are converted."""
+    text = stamp.decode(errors="replace")
+    if text.endswith("Z"):
+        head, dot, fraction = text[:-1].partition(".")
+        return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0') if dot else '0' * _FRACTION_DIGITS}Z"
+    try:
+        return normal_time(datetime.fromisoformat(text[:26] + text[-6:]).timestamp())
+    except ValueError:
+        return text
+
+
+def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
+    """(time, content, with its newline unless it is a partial line); None for an invalid line."""
+    if line.startswith(b"{"):
+        return _docker_line(line)
+    parts = line.rstrip(b"\n").split(b" ", 3)
+    if len(parts) < 3 or parts[1] not in (b"stdout", b"stderr"):
+        return None
+    content = parts[3] if len(parts) == 4 else b""
+    unfinished = parts[2].split(b":", 1)[0] == b"P"
+    return parts[0], content if unfinished else content + b"\n"
+
+
+def _docker_line(line: bytes) -> tuple[bytes, bytes] | None:
+    try:
+        found = json.loads(line)
+        return found["time"].encode(), found["log"].encode()
+    except (ValueError, LookupError, TypeError, AttributeError):
+        return None
+
+
+def tail_offset(file: BinaryIO, lines: int, end: int | None = None) -> int:
+    """The offset of the last `lines` complete lines. Partial lines count as lines, as in kubelet.
+
+    end: where the log ends for this response; None: its current end.
+    """
+    if end is None:
+        end = file.seek(0, os.SEEK_END)
+    if lines == 0:
+        return end
+    position, found = end, 0
+    while position > 0:
+        start = max(position - BLOCK_BYTES, 0)
+        file.seek(start)
+        block = file.read(position - start)
+        index = len(block)
+        while (index := block.rfind(b"\n", 0, index)) >= 0:
+            # The newline at the end of the last line does not begin another one.
+            if start + index + 1 != end:
+                found += 1
+                if found == lines:
+                    return start + index + 1
+        position = start
+    return 0
+
+
+def last_lines(path: Path, lines: int) -> list[bytes]:
+    """Contents of the last lines. Raises OSError."""
+    with path.open("rb") as file:
+        file.seek(tail_offset(file, lines))
+        return [parsed[1] for line in file if (parsed := parse_line(line)) is not None]
+
+
+class _Cut:
+    """Filters and formats lines for the response: times, since, limit."""
+
+    def __init__(self, options: LogOptions) -> None:
+        self._options = options
+        self._left = options.limit_bytes
+        self.full = False
+        self._line_start = True
+        self.rest = b""
+
+    def read(self, file: BinaryIO, size: int) -> bytes | None:
+        """The response for the next bytes of the file; None at its end. Blocks."""
+        block = file.read(size)
+        if not block:
+            return None
+        # Only \n ends a record. What a container writes after \r must not be read as a record of its own.
+        *lines, self.rest = (self.rest + block).split(b"\n")
+        out = bytearray()
+        for line in lines:
+            parsed = parse_line(line)
+            if parsed is None:
+                continue
+            stamp, content = parsed
+            if self._options.since and _utc(stamp) < self._options.since:
+                continue
+            if self._options.timestamps and self._line_start:
+                content = stamp + b" " + content
+            self._line_start = content.endswith(b"\n")
+            out += content
+            if self._left is not None and len(out) >= self._left:
+                self.full = True
+                return bytes(out[: self._left])
+        if self._left is not None:
+            self._left -= len(out)
+        return bytes(out)
+
+
+async def read(path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]]) -> AsyncIterator[bytes]:
+    """The chunks of the response. running(): whether the container is still writing. Raises FileNotFoundError."""
+    cut = _Cut(options)
+    file: BinaryIO = path.open("rb")
+    try:
+        # without follow, the response is the log at the time of the request; later lines are not included
+        whole = os.fstat(file.fileno()).st_size
+        if options.tail is not None:
+            file.seek(await in_disk_thread(partial(tail_offset, file, options.tail, whole)))
+        idle = 0
+        while True:
+            # Check this before reading, so that everything written before the container ended is still read.
+            alive = await running() if options.follow and idle % 10 == 0 else options.follow
+            left = (os.fstat(file.fileno()).st_size if options.follow else whole) - file.tell()
+            chunk = await in_disk_thread(partial(cut.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
+            if chunk is not None:
+                idle = 0
+                if chunk:
+                    yield chunk
+                if cut.full:
+                    return
+                continue
+            if not alive:
+                return
+            idle += 1
+            replaced = _replaced(path, file)
+            if replaced is not None:
+                file.close()
+                file, cut.rest = replaced, b""
+                continue
+            await asyncio.sleep(FOLLOW_SECONDS)
+    finally:
+        file.close()
+
+
+def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
+    """The file that has this name now, if it is a different one (after a rotation)."""
+    try:
+        if os.stat(path).st_ino == os.fstat(file.fileno()).st_ino:
+            return None
+        return path.open("rb")
+    except FileNotFoundError:
+        return None
+
+
+def rotate(path: Path, max_files: int, now: float) -> None:
+    """Rename the log; the runtime must then reopen it. Older logs are compressed, the oldest are removed."""
+    for rotated in sorted(path.parent.glob(f"{path.name}.*")):
+        if not rotated.name.endswith(".gz"):
+            _compress(rotated)
+    kept = sorted(path.parent.glob(f"{path.name}.*"))
+    # The log itself and the one just renamed count as well.
+    for old in kept[: max(len(kept) - (max_files - 2), 0)]:
+        old.unlink()
+    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now))
+    path.rename(path.with_name(f"{path.name}.{stamp}"))
+
+
+def _compress(path: Path) -> None:
+    scratch = path.with_name(path.name + ".tmp")
+    with path.open("rb") as source, gzip.open(scratch, "wb", compresslevel=6) as target:
+        shutil.copyfileobj(source, target)
+    scratch.rename(path.with_name(path.name + ".gz"))
+    path.unlink()

@@ -1,0 +1,272 @@
+"""Resource usage of pods and their node, in a kubelet's formats: Prometheus metrics and the stats summary. Pure.
+
+Source: Kubernetes 1.34, pkg/kubelet/metrics/collectors/resource_metrics.go, pkg/kubelet/prober/prober_manager.go,
+k8s.io/kubelet/pkg/apis/stats/v1alpha1; the names of /metrics/cadvisor are cAdvisor's (metrics/prometheus.go).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+from knarr.kits.quantity import amount, milli, whole
+
+from ..host.cgroups import Accounts, Interface
+from ..pods.observed import timestamp
+from ..pods.podspec import every_container
+from ..runtime import Container, ContainerStats
+
+Labels = Mapping[str, str]
+
+
+class Sample(NamedTuple):
+    """at: nanoseconds since the epoch, 0 for none."""
+
+    labels: Labels
+    value: float
+    at: int = 0
+
+
+class Family(NamedTuple):
+    name: str
+    type: Literal["counter", "gauge"]
+    help: str
+    samples: Sequence[Sample]
+
+
+@dataclass(frozen=True)
+class PodUsage:
+    """accounts: by container id; interfaces: none for pods in the host's network. sandbox: its id."""
+
+    pod: Mapping[str, Any]
+    containers: Sequence[tuple[Container, ContainerStats]]
+    sandbox: str = ""
+    cgroup: str = ""
+    accounts: Mapping[str, Accounts] = field(default_factory=dict)
+    interfaces: Sequence[Interface] = ()
+
+    @property
+    def labels(self) -> dict[str, str]:
+        metadata = self.pod["metadata"]
+        return {"namespace": metadata["namespace"], "pod": metadata["name"]}
+
+    @property
+    def cpu_ns(self) -> int:
+        return sum(stats.cpu_ns for _, stats in self.containers)
+
+    @property
+    def working_set(self) -> int:
+        return sum(stats.working_set for _, stats in self.containers)
+
+    @property
+    def at(self) -> int:
+        return max((stats.at for _, stats in self.containers), default=0)
+
+
+@dataclass(frozen=True)
+class NodeUsage:
+    """Bytes, counts; cpu_ns since the machine started; at: nanoseconds since the epoch."""
+
+    name: str
+    at: int
+    started_at: int
+    cpus: int
+    cpu_ns: int
+    memory: int
+    working_set: int
+    disk: int
+    disk_available: int
+    pids: int
+    pids_max: int
+
+
+def text(families: Iterable[Family]) -> str:
+    """Prometheus' text format, version 0.0.4, without empty families."""
+    lines = []
+    for family in families:
+        if not family.samples:
+            continue
+        lines.append(f"# HELP {family.name} {family.help}")
+        lines.append(f"# TYPE {family.name} {family.type}")
+        for sample in family.samples:
+            labels = ",".join(f'{name}="{escape_label(value)}"' for name, value in sample.labels.items())
+            moment = f" {sample.at // 1_000_000}" if sample.at else ""
+            lines.append(f"{family.name}{'{' + labels + '}' if labels else ''} {sample.value!r}{moment}")
+    return "\n".join(lines) + "\n"
+
+
+def escape_label(value: str) -> str:
+    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+
+
+def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
+    """/metrics/resource, which metrics-server reads."""
+    cpu, memory, starts, pod_cpu, pod_memory = [], [], [], [], []
+    for pod in pods:
+        for container, stats in pod.containers:
+            labels = {"container": container.name, **pod.labels}
+            starts.append(Sample(labels, container.started_at / 1e9))
+            cpu.append(Sample(labels, stats.cpu_ns / 1e9, stats.at))
+            memory.append(Sample(labels, stats.working_set, stats.at))
+        if pod.containers:
+            pod_cpu.append(Sample(pod.labels, pod.cpu_ns / 1e9, pod.at))
+            pod_memory.append(Sample(pod.labels, pod.working_set, pod.at))
+    spent, held = "Cumulative cpu time consumed by the {} in core-seconds", "Current working set of the {} in bytes"
+    return [
+        Family("container_cpu_usage_seconds_total", "counter", spent.format("container"), cpu),
+        Family("container_memory_working_set_bytes", "gauge", held.format("container"), memory),
+        Family("container_start_time_seconds", "gauge", "Start time of the container, seconds since 1970", starts),
+        Family(
+            "node_cpu_usage_seconds_total", "counter", spent.format("node"), [Sample({}, node.cpu_ns / 1e9, node.at)]
+        ),
+        Family("node_memory_working_set_bytes", "gauge", held.format("node"), [Sample({}, node.working_set, node.at)]),
+        Family("pod_cpu_usage_seconds_total", "counter", spent.format("pod"), pod_cpu),
+        Family("pod_memory_working_set_bytes", "gauge", held.format("pod"), pod_memory),
+        Family("resource_scrape_error", "gauge", "1 if container metrics could not be read, else 0", [Sample({}, 0)]),
+    ]
+
+
+def cadvisor(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
+    """/metrics/cadvisor: containers, and the network of each pod."""
+    found: dict[str, Family] = {}
+
+    def add(name: str, type: Literal["counter", "gauge"], help: str, labels: Labels, value: float, at: int) -> None:
+        family = found.get(name)
+        if family is None:
+            family = found[name] = Family(name, type, help, [])
+        assert isinstance(family.samples, list)
+        family.samples.append(Sample(labels, value, at))
+
+    for pod in pods:
+        specs = {spec["name"]: spec for spec in every_container(pod.pod)}
+        for container, stats in pod.containers:
+            labels = {
+                "container": container.name,
+                "id": f"{pod.cgroup}/{container.id}",
+                "image": container.image,
+                "name": container.id,
+                **pod.labels,
+            }
+            at = stats.at
+            seconds = stats.cpu_ns / 1e9
+            total = {**labels, "cpu": "total"}
+            add(
+                "container_cpu_usage_seconds_total",
+                "counter",
+                "Cumulative cpu time consumed in seconds",
+                total,
+                seconds,
+                at,
+            )
+            add(
+                "container_memory_working_set_bytes",
+                "gauge",
+                "Current working set in bytes",
+                labels,
+                stats.working_set,
+                at,
+            )
+            add("container_memory_rss", "gauge", "Size of RSS in bytes", labels, stats.rss, at)
+            add("container_fs_usage_bytes", "gauge", "Bytes of the writable layer", labels, stats.writable, at)
+            start = container.started_at / 1e9
+            add("container_start_time_seconds", "gauge", "Start time, seconds since 1970", labels, start, at)
+            add("container_last_seen", "gauge", "Last time a container was seen", labels, at / 1e9, at)
+            if (accounts := pod.accounts.get(container.id)) is not None:
+                add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, accounts.memory, at)
+                add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, accounts.cache, at)
+                periods, cut = accounts.periods, accounts.throttled_periods
+                add("container_cpu_cfs_periods_total", "counter", "Elapsed enforcement periods", labels, periods, at)
+                add("container_cpu_cfs_throttled_periods_total", "counter", "Throttled periods", labels, cut, at)
+                lost = accounts.throttled_ns / 1e9
+                add("container_cpu_cfs_throttled_seconds_total", "counter", "Time throttled", labels, lost, at)
+            limits = (specs.get(container.name, {}).get("resources") or {}).get("limits") or {}
+            memory = whole(amount(limits, "memory"))
+            add("container_spec_memory_limit_bytes", "gauge", "Memory limit, 0 for none", labels, memory, at)
+            if cores := milli(amount(limits, "cpu")):
+                add("container_spec_cpu_period", "gauge", "CPU period in microseconds", labels, 100_000, at)
+                add("container_spec_cpu_quota", "gauge", "CPU quota in microseconds", labels, cores * 100, at)
+        box = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": "", "name": pod.sandbox, **pod.labels}
+        for interface in pod.interfaces:
+            labels = {**box, "interface": interface.name}
+            for direction, counts in (("receive", interface[1:5]), ("transmit", interface[5:9])):
+                words = ("bytes", "packets", "errors", "packets_dropped")
+                for word, count in zip(words, counts, strict=True):
+                    name = f"container_network_{direction}_{word}_total"
+                    add(name, "counter", f"Cumulative count of {word.replace('_', ' ')}", labels, count, pod.at)
+    for name, value in (("machine_cpu_cores", node.cpus), ("machine_memory_bytes", node.memory)):
+        add(name, "gauge", "Of the machine", {}, value, 0)
+    return list(found.values())
+
+
+def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
+    """/metrics/probes. counts: by labels."""
+    samples = [Sample(dict(labels), count) for labels, count in sorted(counts.items())]
+    words = "Cumulative number of a liveness, readiness or startup probe for a container by result"
+    return [Family("prober_probe_total", "counter", words, samples)]
+
+
+def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
+    """/stats/summary."""
+    now = timestamp(node.at)
+    return {
+        "node": {
+            "nodeName": node.name,
+            "startTime": timestamp(node.started_at),
+            "cpu": {"time": now, "usageCoreNanoSeconds": node.cpu_ns},
+            "memory": {
+                "time": now,
+                "availableBytes": node.memory - node.working_set,
+                "usageBytes": node.working_set,
+                "workingSetBytes": node.working_set,
+            },
+            "fs": {
+                "time": now,
+                "availableBytes": node.disk_available,
+                "capacityBytes": node.disk,
+                "usedBytes": node.disk - node.disk_available,
+            },
+            "rlimit": {"time": now, "maxpid": node.pids_max, "curproc": node.pids},
+        },
+        "pods": [_pod_summary(pod) for pod in pods],
+    }
+
+
+def _pod_summary(pod: PodUsage) -> dict[str, Any]:
+    metadata, at = pod.pod["metadata"], timestamp(pod.at)
+    told: dict[str, Any] = {
+        "podRef": {k: metadata[k] for k in ("name", "namespace", "uid")},
+        "startTime": (pod.pod.get("status") or {}).get("startTime"),
+        "containers": [_container_summary(c, s) for c, s in pod.containers],
+        "cpu": {
+            "time": at,
+            "usageNanoCores": sum(s.nano_cores for _, s in pod.containers),
+            "usageCoreNanoSeconds": pod.cpu_ns,
+        },
+        "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": sum(s.rss for _, s in pod.containers)},
+        "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
+    }
+    if pod.interfaces:
+        counted = [
+            {
+                "name": i.name,
+                "rxBytes": i.rx_bytes,
+                "rxErrors": i.rx_errors,
+                "txBytes": i.tx_bytes,
+                "txErrors": i.tx_errors,
+            }
+            for i in pod.interfaces
+        ]
+        told["network"] = {"time": at, **counted[0], "interfaces": counted}
+    return told
+
+
+def _container_summary(container: Container, stats: ContainerStats) -> dict[str, Any]:
+    at = timestamp(stats.at)
+    return {
+        "name": container.name,
+        "startTime": timestamp(container.started_at),
+        "cpu": {"time": at, "usageNanoCores": stats.nano_cores, "usageCoreNanoSeconds": stats.cpu_ns},
+        "memory": {"time": at, "workingSetBytes": stats.working_set, "rssBytes": stats.rss},
+        "rootfs": {"time": at, "usedBytes": stats.writable},
+    }

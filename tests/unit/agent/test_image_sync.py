@@ -1,0 +1,128 @@
+"""Goal: nodes share exactly the images of the list. Method: the list as it is written and read; archives of other
+nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from itertools import chain, repeat
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+from knarr.agent import AgentError
+from knarr.agent.images.sync import Entry, Known, LoadedImages, entries, url_of, verify
+from knarr.agent.images.sync_status import transfers_of
+from knarr.containerd import ArchiveError
+from knarr.containerd.archive import read
+from knarr.kits.oci import Archive, add_file
+from polling import DEADLINE_SECONDS
+
+
+def test_the_list_is_read_as_it_was_written() -> None:
+    made = [Entry("a:1", "sha256:1", 5), Entry("b:1", "sha256:2", 6, ("n1",))]
+    read = entries({"data": {entry.key: entry.text() for entry in made}})
+    assert sorted(read) == made
+    assert [entry.is_for("n2") for entry in made] == [True, False]
+    assert made[0].reference == "a@sha256:1"
+    assert entries({"data": {"a": made[0].text(), "b": "{", "c": "[]"}}) == made[:1]
+    assert entries(None) == entries({}) == []
+
+
+def test_a_node_is_asked_for_images_where_it_listens() -> None:
+    status = {
+        "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
+    }
+    assert url_of({"status": status}) == "https://10.0.0.1:10250"
+    assert url_of({"status": status | {"nodeInfo": {"containerRuntimeVersion": "hollow://1"}}}) == ""
+    assert url_of({}) == ""
+
+
+def test_an_archive_of_another_node_must_hold_the_image(tmp_path: Path) -> None:
+    """The list has the digest of the manifest, or that of the configuration."""
+    path = tmp_path / "a.tar"
+    made = Archive()
+    made.image("knarr.dev/a:1", [made.layer(lambda tar: add_file(tar, "a", b"a"))])
+    made.write(path)
+    with read(path) as archive:
+        [image] = archive.images
+    for digest in (image.target["digest"], image.config["digest"]):
+        verify(path, Entry("knarr.dev/a:1", digest))
+    for wrong in (Entry("knarr.dev/b:1", image.target["digest"]), Entry("knarr.dev/a:1", "sha256:0")):
+        with pytest.raises(ArchiveError, match="another image"):
+            verify(path, wrong)
+
+
+def test_a_node_knows_the_images_that_an_earlier_version_wrote_down(tmp_path: Path) -> None:
+    path = tmp_path / "known.json"
+    assert Known.read(path) == {}
+    path.write_text("")  # after a power cut
+    assert Known.read(path) == {}
+    path.write_text('["a:1"]')
+    assert Known.read(path) == {"a:1": ("", "")}
+    path.write_text('{"a:1": ["sha256:1", "sha256:2"]}')
+    assert Known.read(path) == {"a:1": ("sha256:1", "sha256:2")}
+
+
+async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A peer sends `web` under its second tag, stalls in the middle of another image, and sends one that is too big."""
+    monkeypatch.setattr("knarr.agent.images.sync_status.REPORT_SECONDS", 0.0)
+    archives, listed, fetched = {}, [], []
+    for name in ("r.io/big:1", "r.io/stalls:1", "r.io/web:2"):
+        made = Archive()
+        made.image(name, [], Cmd=[name])
+        made.write(tmp_path / "a.tar")
+        with read(tmp_path / "a.tar") as archive:
+            listed.append(Entry(name, archive.images[0].target["digest"]))
+        archives[listed[-1].digest] = (tmp_path / "a.tar").read_bytes()
+    listed.insert(2, listed[2]._replace(name="r.io/web:1"))
+
+    async def fetch(_peer: str, digest: str) -> AsyncIterator[bytes]:
+        fetched.append(digest)
+        stalls = digest == listed[1].digest
+        monkeypatch.setattr("knarr.agent.images.sync.STALL_SECONDS", 0.05 if stalls else 600.0)
+        yield archives[digest]
+        if stalls:
+            await asyncio.Event().wait()
+
+    client, store, tell = AsyncMock(), AsyncMock(), AsyncMock()
+    store.present.return_value, store.image_id.return_value = {}, "sha256:1"
+    store.load.side_effect = [AgentError("the disk is full"), {}]
+    images = LoadedImages(client, "n", store, tmp_path, AsyncMock(return_value=["peer"]), fetch, tell)
+    images._listed("ADDED", {"data": {str(number): entry.text() for number, entry in enumerate(listed)}}, None)
+    assert not await images._settle()
+    assert fetched == list(archives)
+    store.tag.assert_any_await("r.io/web:2", "r.io/web:1")
+    tell.assert_awaited_with({entry.name: entry.reference for entry in listed[2:]})
+
+    patches: asyncio.Queue[dict[str, object]] = asyncio.Queue()
+    client.patch.side_effect = lambda _resource, _name, patch: patches.put_nowait(patch)
+    reporting = asyncio.create_task(images._transfers.run())
+    errors = {
+        name: each.error for name, each in transfers_of(await asyncio.wait_for(patches.get(), DEADLINE_SECONDS)).items()
+    }
+    reporting.cancel()
+    assert errors == {"r.io/big:1": "the disk is full", "r.io/stalls:1": "peer: the download stalled"}
+
+
+async def test_an_image_that_another_program_removed_is_fetched_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("knarr.agent.images.sync.CHECK_SECONDS", 0.01)
+    monkeypatch.setattr("knarr.agent.images.sync.Informer", lambda *_args, **_options: AsyncMock())
+    entry, store, asked = Entry("r.io/web:1", "sha256:1"), AsyncMock(), asyncio.Event()
+    store.present.side_effect = chain([{entry.name: entry.digest}], repeat({}))
+    store.image_id.return_value = entry.digest
+
+    async def peers() -> list[str]:
+        asked.set()
+        return []
+
+    images = LoadedImages(AsyncMock(), "n", store, tmp_path, peers, AsyncMock(), AsyncMock())
+    images._listed("ADDED", {"data": {entry.key: entry.text()}}, None)
+    running = asyncio.create_task(images.run())
+    assert await asyncio.wait_for(asked.wait(), DEADLINE_SECONDS)
+    running.cancel()
