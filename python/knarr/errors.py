@@ -7,9 +7,10 @@ There is one class per Status reason. Python code for cold requests raises them;
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
+
+from knarr.kits.gofmt import quoted
 
 __all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 
@@ -41,11 +42,6 @@ def cause(reason: str, field: str, message: str) -> Object:
 def qualified(group: str, name: str) -> str:
     """Kubernetes' GroupResource and GroupKind as text: `deployments.apps`, `pods`."""
     return f"{name}.{group}" if group else name
-
-
-def quote(text: str) -> str:
-    """Go's %q, for names in messages."""
-    return json.dumps(text, ensure_ascii=False)
 
 
 class OpenError(Exception):
@@ -83,11 +79,12 @@ class StatusError(Exception):
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
-        StatusError.by_reason[cls.reason] = cls
+        if "reason" in vars(cls):
+            StatusError.by_reason[cls.reason] = cls
 
     @property
     def causes(self) -> list[Object]:
-        return list(self.details.get("causes", ()))
+        return list(self.details.get("causes") or ())
 
     def status(self) -> Object:
         """The Status object, with its fields in the order of the type."""
@@ -134,24 +131,24 @@ class StatusError(Exception):
         if not resource and not group:
             message = f"forbidden: {why}"
         elif name:
-            message = f"{what} {quote(name)} is forbidden: {why}"
+            message = f"{what} {quoted(name)} is forbidden: {why}"
         else:
             message = f"{what} is forbidden: {why}"
         return Forbidden(message, _details(group, resource, name))
 
     @staticmethod
     def not_found(group: str, resource: str, name: str) -> NotFound:
-        return NotFound(f"{qualified(group, resource)} {quote(name)} not found", _details(group, resource, name))
+        return NotFound(f"{qualified(group, resource)} {quoted(name)} not found", _details(group, resource, name))
 
     @staticmethod
     def already_exists(group: str, resource: str, name: str) -> AlreadyExists:
         return AlreadyExists(
-            f"{qualified(group, resource)} {quote(name)} already exists", _details(group, resource, name)
+            f"{qualified(group, resource)} {quoted(name)} already exists", _details(group, resource, name)
         )
 
     @staticmethod
     def conflict(group: str, resource: str, name: str, why: str) -> Conflict:
-        message = f"Operation cannot be fulfilled on {qualified(group, resource)} {quote(name)}: {why}"
+        message = f"Operation cannot be fulfilled on {qualified(group, resource)} {quoted(name)}: {why}"
         return Conflict(message, _details(group, resource, name))
 
     @staticmethod
@@ -166,7 +163,7 @@ class StatusError(Exception):
         )
         joined = texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]" if texts else "<nil>"
         details = _details(group, kind, name) | ({"causes": list(causes)} if causes else {})
-        return Invalid(f"{qualified(group, kind)} {quote(name)} is invalid: {joined}", details)
+        return Invalid(f"{qualified(group, kind)} {quoted(name)} is invalid: {joined}", details)
 
     @staticmethod
     def gone(message: str) -> Gone:
@@ -179,7 +176,7 @@ class StatusError(Exception):
 
     @staticmethod
     def method_not_allowed(group: str, resource: str, action: str) -> MethodNotAllowed:
-        message = f"{action} is not supported on resources of kind {quote(qualified(group, resource))}"
+        message = f"{action} is not supported on resources of kind {quoted(qualified(group, resource))}"
         return MethodNotAllowed(message, _details(group, resource, ""))
 
     @staticmethod

@@ -113,3 +113,13 @@ def test_files_are_copied_both_ways(client: SyncClient, tmp_path: Path) -> None:
     assert (tmp_path / "index.html").read_text() == "page\n"
     with pytest.raises(OSError, match="No such file"):
         client.cp("talk:/none", tmp_path)
+
+
+async def test_a_file_is_copied_into_a_directory_in_an_event_loop(
+    real: Cluster, client: SyncClient, tmp_path: Path
+) -> None:
+    (tmp_path / "note").write_text("text")
+    async with Client(real.kubeconfig, namespace=client.namespace) as asking:
+        await asking.cp(tmp_path / "note", "talk:/tmp")
+        await asking.cp("talk:/tmp/note", tmp_path / "back")
+    assert (tmp_path / "back").read_text() == "text"

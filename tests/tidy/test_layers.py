@@ -158,3 +158,16 @@ def test_python_modules_do_not_import_each_other_in_a_circle(package: str) -> No
     graph = grimp.build_graph("knarr", exclude_type_checking_imports=True, cache_dir=None)
     inside = graph.find_descendants(f"knarr.{package}")
     TopologicalSorter({name: graph.find_modules_directly_imported_by(name) & inside for name in inside}).prepare()
+
+
+def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:
+    """pyproject.toml has the contract for other libraries."""
+    package = ROOT / "python" / "knarr"
+    imports = re.compile(
+        r"^\s*(from|import) (urllib\.request|http\.client|urllib import request|http import client)", re.M
+    )
+    users = {str(path.relative_to(package)) for path in package.rglob("*.py") if imports.search(path.read_text())}
+    assert users == {
+        "apiserver/usage.py",  # the servers of nodes
+        "kubectl/resource/builder.py",  # -f URL: any web server
+    }

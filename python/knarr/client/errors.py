@@ -1,4 +1,5 @@
-"""Status responses as exceptions, with one class for each reason that callers treat differently.
+"""Status responses as exceptions, with one class for each reason that callers treat differently. Each derives from the
+server's class of that name in knarr.errors, so either catches it.
 
 The class depends on the `reason` of the Status, never on its text. A response without a Status (a page from a proxy,
 an empty body) is classified by its HTTP code. Source: apimachinery `pkg/apis/meta/v1/types.go`, StatusReason.
@@ -9,14 +10,18 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from knarr import errors
+
 
 class InputError(ValueError):
     """A mistake that is detected without the server. The message says what to write instead."""
 
 
-class ApiError(Exception):
+class ApiError(errors.StatusError):
     """An error response. code: HTTP status; reason: the Status reason or ""; details: Status.details or {};
-    retry_after: seconds that the server asked to wait, or None."""
+    retry_after: seconds that the server asked to wait, or None; body: of a response that is no Status."""
+
+    body = b""
 
     def __init__(
         self,
@@ -26,64 +31,59 @@ class ApiError(Exception):
         details: dict[str, Any] | None = None,
         retry_after: float | None = None,
     ) -> None:
-        super().__init__(message)
-        self.code = code
-        self.reason = reason
-        self.message = message
-        self.details: dict[str, Any] = details or {}
+        super().__init__(message, details, code=code, reason=reason)
         self.retry_after = retry_after
 
-    def causes(self) -> list[dict[str, Any]]:
+    def causes(self) -> list[dict[str, Any]]:  # type: ignore[override]  # released as a method
         """Status.details.causes: dicts with reason, message and field."""
-        causes: list[dict[str, Any]] = self.details.get("causes") or []
-        return causes
+        return super().causes
 
     def __reduce__(self) -> tuple[Any, ...]:
         """For pickle and copy. The default would call the constructor with the message alone."""
         return type(self).__new__, (type(self), *self.args), vars(self)
 
 
-class BadRequest(ApiError):
+class BadRequest(ApiError, errors.BadRequest):
     """400."""
 
 
-class Unauthorized(ApiError):
+class Unauthorized(ApiError, errors.Unauthorized):
     """401: the server does not accept the credentials (any more)."""
 
 
-class Forbidden(ApiError):
+class Forbidden(ApiError, errors.Forbidden):
     """403."""
 
 
-class NotFound(ApiError):
+class NotFound(ApiError, errors.NotFound):
     """404."""
 
 
-class AlreadyExists(ApiError):
+class AlreadyExists(ApiError, errors.AlreadyExists):
     """409: an object with this name already exists."""
 
 
-class Conflict(ApiError):
+class Conflict(ApiError, errors.Conflict):
     """409: the object has changed, or a precondition (uid, resourceVersion, field owner) failed."""
 
 
-class Expired(ApiError):
+class Expired(ApiError, errors.Expired):
     """410: the revision of a watch or of a continue token was compacted; list again."""
 
 
-class Invalid(ApiError):
+class Invalid(ApiError, errors.Invalid):
     """422: the causes name the invalid fields and the reasons."""
 
 
-class TooManyRequests(ApiError):
+class TooManyRequests(ApiError, errors.TooManyRequests):
     """429."""
 
 
-class ServerTimeout(ApiError):
+class ServerTimeout(ApiError, errors.ServerTimeout):
     """504, or 500 with reason ServerTimeout: you may retry the request."""
 
 
-class ServiceUnavailable(ApiError):
+class ServiceUnavailable(ApiError, errors.ServiceUnavailable):
     """503."""
 
 
@@ -94,33 +94,11 @@ class ConnectionFailed(ApiError):
         super().__init__(0, "", message)
 
 
-_BY_REASON: dict[str, type[ApiError]] = {
-    "BadRequest": BadRequest,
-    "Unauthorized": Unauthorized,
-    "Forbidden": Forbidden,
-    "NotFound": NotFound,
-    "AlreadyExists": AlreadyExists,
-    "Conflict": Conflict,
-    "Expired": Expired,
-    "Gone": Expired,
-    "Invalid": Invalid,
-    "TooManyRequests": TooManyRequests,
-    "Timeout": ServerTimeout,
-    "ServerTimeout": ServerTimeout,
-    "ServiceUnavailable": ServiceUnavailable,
-}
-_BY_CODE: dict[int, type[ApiError]] = {
-    400: BadRequest,
-    401: Unauthorized,
-    403: Forbidden,
-    404: NotFound,
-    409: Conflict,
-    410: Expired,
-    422: Invalid,
-    429: TooManyRequests,
-    503: ServiceUnavailable,
-    504: ServerTimeout,
-}
+_DEFAULTS = (BadRequest, Unauthorized, Forbidden, NotFound, Conflict, Expired, Invalid, TooManyRequests)
+_BY_CODE: dict[int, type[ApiError]] = {each.code: each for each in (*_DEFAULTS, ServiceUnavailable)}
+_BY_CODE[504] = ServerTimeout
+_BY_REASON = {each.reason: each for each in _BY_CODE.values()}
+_BY_REASON |= {"AlreadyExists": AlreadyExists, "Gone": Expired, "Timeout": ServerTimeout}
 
 
 def of_status(status: dict[str, Any], code: int = 0, retry_after: float | None = None) -> ApiError:
@@ -143,4 +121,6 @@ def of_answer(code: int, body: bytes, retry_after: float | None = None) -> ApiEr
     if isinstance(status, dict) and status.get("kind") == "Status":
         return of_status(status, code, retry_after)
     text = body[:200].decode(errors="replace").strip()
-    return _BY_CODE.get(code, ApiError)(code, "", text or f"the server answered {code}", None, retry_after)
+    error = _BY_CODE.get(code, ApiError)(code, "", text or f"the server answered {code}", None, retry_after)
+    error.body = body
+    return error

@@ -8,6 +8,7 @@ caller decides again based on what it then sees.
 
 from __future__ import annotations
 
+import copy
 import os
 import time
 from collections.abc import AsyncIterator, Sequence
@@ -20,7 +21,7 @@ from knarr._core import Transport
 from knarr.client.errors import ApiError, ConnectionFailed, of_answer, of_status
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.protocol import Object, Params, PatchBody, PatchType, Preconditions, Resource, WatchEvent
-from knarr.client.wire import Wire
+from knarr.client.wire import Blocking, Wire
 
 PATCH_TYPES: Final[dict[str, str]] = {
     "json": "application/json-patch+json",
@@ -107,6 +108,7 @@ class HttpClient:
 
             wire = Looping()
         self.wire = wire
+        self.timeout_seconds = _READ_TIMEOUT  # for one response of `call` and `request`
         self._managed = {"fieldManager": field_manager} if field_manager else None
 
     @cached_property
@@ -125,6 +127,12 @@ class HttpClient:
 
     async def close(self) -> None:
         self.transport.close()
+
+    def blocking(self) -> HttpClient:
+        """A client with the same connections, for threads without an event loop."""
+        other = copy.copy(self)
+        other.wire = Blocking()
+        return other
 
     def set_token(self, token: str) -> None:
         """Use another bearer token from the next request on."""
@@ -266,7 +274,7 @@ class HttpClient:
             body,
             content_type=content_type,
             accept=accept,
-            timeout=timeout_seconds or _READ_TIMEOUT,
+            timeout=timeout_seconds or self.timeout_seconds,
         )
         return answer
 
@@ -292,6 +300,7 @@ class HttpClient:
             _with_query(path, params) if params else path,
             body,
             content_type=content_type,
+            timeout=self.timeout_seconds,
             form="object",
         )
         return answer

@@ -6,7 +6,7 @@ Source: kubectl `pkg/polymorphichelpers`, `pkg/util/podutils`, `pkg/cmd/util/pod
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, Final
 
@@ -14,12 +14,12 @@ from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.client.watch import changes
+from knarr.values import selector_text
 
 PODS: Final = Resource("", "v1", "pods", "Pod")
 #: The annotation that names a pod's most interesting container.
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 _OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")
-_OPERATORS: Final = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
 
 Order = Callable[[Object], Any]
 """The sort key of a pod. The first pod is chosen."""
@@ -111,16 +111,8 @@ def selector_of(item: Object) -> str:
     if kind == "Service" and not selector:
         raise InputError(f"invalid service '{item['metadata']['name']}': Service is defined without a selector")
     if kind in ("Service", "ReplicationController"):
-        return written({"matchLabels": selector})
-    return written(selector)
-
-
-def written(selector: Mapping[str, Any]) -> str:
-    """A LabelSelector in the syntax of -l."""
-    parts = [f"{key}={value}" for key, value in (selector.get("matchLabels") or {}).items()]
-    for rule in selector.get("matchExpressions") or []:
-        parts.append(_OPERATORS[rule["operator"]].format(rule["key"], ",".join(rule.get("values") or [])))
-    return ",".join(parts)
+        return selector_text({"matchLabels": selector})
+    return selector_text(selector)
 
 
 # ---- which pod is the best ----

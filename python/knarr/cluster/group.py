@@ -5,13 +5,15 @@ Functions that access the store's directory directly (`recover`) need the server
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from typing import Any
+from urllib.parse import quote
 
+from knarr.client.drain import Options, cordon, evict, has_ended, verdict
+from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import lifecycle
 from knarr.cluster.config import Config
-from knarr.cluster.health import Answer, call
+from knarr.cluster.health import call, failing_as, with_master
 from knarr.cluster.masters import remember
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
@@ -19,7 +21,7 @@ from knarr.kits.deadline import Deadline
 
 MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
 DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
-UNEVICTED = ("DaemonSet", "Node")  # owners whose pods stay on their node
+DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 Say = Callable[[str], None]
 
 
@@ -27,22 +29,17 @@ def group(config: Config) -> dict[str, Any]:
     """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
     if not config.master:
         raise Refusal("this host is a node, not a master", "run it on a master")
-    return answered(call(config, "GET", MEMBERS), "cannot list the members")
+    with failing_as("cannot list the members"):
+        return call(config, "GET", MEMBERS)
 
 
 def remove(config: Config, name: str) -> None:
     """Remove a master permanently. Raises Refusal."""
-    answer = call(config, "DELETE", f"{MEMBERS}/{name}", seconds=30)
-    if answer.code == 404:
-        raise Refusal(f"there is no member {name}", "see `knarr member list`")
-    answered(answer, f"{name} cannot be removed")
-
-
-def answered(answer: Answer, what: str) -> dict[str, Any]:
-    found = answer.object()
-    if answer.code != 200:
-        raise Refusal(f"{what}: {found.get('message') or answer.code}", "see `knarr status`")
-    return found
+    with failing_as(f"{name} cannot be removed"):
+        try:
+            call(config, "DELETE", f"{MEMBERS}/{quote(name, safe='')}", seconds=30)
+        except NotFound:
+            raise Refusal(f"there is no member {name}", "see `knarr member list`") from None
 
 
 def leave(config: Config, say: Say) -> None:
@@ -54,10 +51,12 @@ def leave(config: Config, say: Say) -> None:
             raise Refusal("this is the only master", "to delete the cluster, use `knarr reset`")
     drain(config, say)
     if config.master and not config.store:
-        answered(call(config, "DELETE", f"{MEMBERS}/{config.node_name}", others=True, seconds=30), "the group stays")
+        with failing_as("the group stays"):
+            call(config, "DELETE", f"{MEMBERS}/{config.node_name}", others=True, seconds=30)
         say(f"{config.node_name} is no longer a master")
     lifecycle.down(config, say)
-    answered(call(config, "POST", LEAVE, {"name": config.node_name}, others=True), "the Node stays")
+    with failing_as("the Node stays"):
+        call(config, "POST", LEAVE, {"name": config.node_name}, others=True)
     say(f"node {config.node_name} deleted")
     lifecycle.delete_data(config)
     say(f"{config.data_dir} deleted")
@@ -72,45 +71,40 @@ def api_address(member: str) -> str:
 def drain(config: Config, say: Say) -> None:
     """Cordon this node and evict its pods, except those that belong to the node. Raises Refusal if a pod does not
     terminate."""
-    node = f"/api/v1/nodes/{config.node_name}"
-    cordoned = call(config, "PATCH", node, {"spec": {"unschedulable": True}})
-    if cordoned.code == 404:
-        return  # the Node is already deleted, so it has no pods here
-    answered(cordoned, "cannot cordon the node")
-    grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in evictable(config)), default=0)
+    with failing_as("cannot cordon the node"):
+        try:
+            with_master(config, lambda http: cordon(http, config.node_name))
+        except NotFound:
+            return  # the Node is already deleted, so it has no pods here
+    pods = evictable(config)
+    uids = {pod["metadata"]["uid"] for pod in pods}  # as for kubectl, pods that come back do not count
+    grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in pods), default=0)
     deadline = Deadline(DRAIN_SECONDS_MAX + grace)
-    fewest = math.inf
 
     def pending() -> str:
-        nonlocal fewest
-        pods = evictable(config)
-        fewest = min(fewest, len(pods))  # pods that tolerate the cordon come back, which is no progress
-        deadline.progress(fewest)
-        return "; ".join(evict(config, pod) for pod in pods)
+        remaining = [pod["metadata"] for pod in evictable(config) if pod["metadata"]["uid"] in uids]
+        deadline.progress(len(remaining))
+        return "; ".join(request_eviction(config, meta) for meta in remaining)
 
     wait_until("the pods to terminate", pending, deadline, "delete them, then run the command again", say)
     say(f"node {config.node_name} drained")
 
 
-def evict(config: Config, pod: dict[str, Any]) -> str:
+def request_eviction(config: Config, meta: dict[str, Any]) -> str:
     """Evict a pod unless it is terminating already. Returns why it is still there."""
-    namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
-    if "deletionTimestamp" not in pod["metadata"]:
-        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
-        response = call(config, "POST", f"/api/v1/namespaces/{namespace}/pods/{name}/eviction", eviction)
-        if response.code >= 400:
-            return f"{namespace}/{name}: {response.object().get('message') or response.code}"
+    namespace, name = meta["namespace"], meta["name"]
+    try:
+        if "deletionTimestamp" not in meta:
+            with_master(config, lambda http: evict(http, namespace, name, DRAIN))
+    except ApiError as error:
+        return f"{namespace}/{name}: {error.message}"
     return f"{namespace}/{name} is terminating"
 
 
 def evictable(config: Config) -> list[dict[str, Any]]:
-    path = f"/api/v1/pods?fieldSelector=spec.nodeName%3D{config.node_name}"
-    pods = answered(call(config, "GET", path), "cannot list the pods")["items"]
-    return [pod for pod in pods if not belongs(pod) and pod["status"].get("phase") not in ("Succeeded", "Failed")]
-
-
-def belongs(pod: dict[str, Any]) -> bool:
-    return any(each["kind"] in UNEVICTED for each in pod["metadata"].get("ownerReferences") or [])
+    with failing_as("cannot list the pods"):
+        pods = call(config, "GET", f"/api/v1/pods?fieldSelector=spec.nodeName%3D{config.node_name}")["items"]
+    return [pod for pod in pods if verdict(pod, DRAIN).remove and not has_ended(pod)]
 
 
 def recover(config: Config, say: Say) -> None:

@@ -4,122 +4,103 @@ itself."""
 from __future__ import annotations
 
 import json
-import ssl
-import urllib.error
-import urllib.request
-from email.message import Message
-from http.client import HTTPException
-from typing import Any, NamedTuple
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
 
+from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.client.wire import Blocking, finish
 from knarr.cluster.config import Config
 from knarr.cluster.masters import known
 from knarr.cluster.refusal import Refusal
 
-SECONDS_MAX = 5.0  # of silence, for a probe, or while there is another master to try
+T = TypeVar("T")
+SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
-JSON = "application/json"
 
 
-class Answer(NamedTuple):
-    """A response of a server. headers: the HTTP headers."""
+def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
+    """Send a request to one server. Raises ApiError, ConfigError."""
 
-    code: int
-    body: bytes
-    headers: Message
+    async def run() -> T:
+        async with HttpClient(connection, wire=Blocking()) as http:
+            http.timeout_seconds = seconds
+            return await request(http)
 
-    def object(self) -> dict[str, Any]:
-        """The body as a JSON object; empty for anything else."""
-        try:
-            value = json.loads(self.body)
-        except ValueError:
-            return {}
-        return value if isinstance(value, dict) else {}
+    return finish(run())
 
 
-def ask(
-    url: str, context: ssl.SSLContext, method: str = "GET", body: Any = None, token: str = "", seconds: float = 0
-) -> Answer:
-    """One request; returns the response, whatever its code. body: sent as JSON. Raises OSError if there is no
-    response."""
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(url, data=data, method=method)
-    request.add_header("Accept", JSON)
-    if data is not None:
-        merging = "application/merge-patch+json" if method == "PATCH" else JSON
-        request.add_header("Content-Type", merging)
-    if token:
-        request.add_header("Authorization", f"Bearer {token}")
-    # connect directly to the cluster's servers, ignoring proxies in the environment
-    https, direct = urllib.request.HTTPSHandler(context=context), urllib.request.ProxyHandler({})
-    try:
-        with urllib.request.build_opener(https, direct).open(request, timeout=seconds or SECONDS_MAX) as answer:
-            return Answer(answer.status, answer.read(), answer.headers)
-    except urllib.error.HTTPError as error:
-        with error:
-            return Answer(error.code, error.read(), error.headers)
+def no_response(url: str, cause: Exception) -> str:
+    return f"{url} does not respond: {str(cause).removeprefix(f'{url}: ')}"
 
 
-def identity(config: Config) -> ssl.SSLContext:
-    """TLS with the administrator's certificate, or on a node with the node's. Raises OSError."""
-    folder, user = config.paths.pki, "admin" if config.master else "agent"
-    context = ssl.create_default_context(cafile=str(folder / "ca.crt"))
-    context.load_cert_chain(folder / f"{user}.crt", folder / f"{user}.key")
-    return context
-
-
-def get(config: Config, path: str) -> bytes | None:
-    """The body of a GET response; None if its code is not 200, or if there is no response."""
-    try:
-        answer = call(config, "GET", path, seconds=SECONDS_MAX)
-    except Refusal:
-        return None
-    return answer.body if answer.code == 200 else None
-
-
-def call(
-    config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0
-) -> Answer:
-    """Send one request to this host's server or, on a node, to the first master that accepts it. others: not to this
-    host's own server. Raises Refusal if none accepts it."""
+def with_master(
+    config: Config, request: Callable[[HttpClient], Awaitable[T]], *, others: bool = False, seconds: float = 0
+) -> T:
+    """Send a request to this host's server or, on a node, to the first master that accepts it. others: not to this
+    host's own server. Raises ApiError for an error response, and Refusal if there is no response."""
     urls = [f"https://{each}" for each in known(config)]
     if config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
+    pki, user = config.paths.pki, "admin" if config.master else "agent"
     why = "" if urls else "this host knows no other master"
     for url in urls:
         timeout = seconds or (LAST_SERVER_SECONDS_MAX if url == urls[-1] else SECONDS_MAX)
         try:
-            return ask(url + path, identity(config), method, body, seconds=timeout)
-        except (OSError, ValueError, HTTPException) as cause:
-            why = why or f"{url} does not respond: {reason(cause)}"
+            ca, certificate, key = ((pki / name).read_bytes() for name in ("ca.crt", f"{user}.crt", f"{user}.key"))
+            return send(Connection((url,), ca, certificate, key), request, timeout)
+        except (OSError, ConfigError, ConnectionFailed) as cause:
+            why = why or no_response(url, cause)
     raise Refusal(why, "see `knarr status`")
 
 
-def reason(cause: BaseException) -> str:
-    """Why there was no response, as reported by the system."""
-    inner = getattr(cause, "reason", None)
-    found = inner if isinstance(inner, BaseException) else cause
-    return getattr(found, "verify_message", "") or getattr(found, "strerror", "") or str(found) or type(found).__name__
+def call(
+    config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0
+) -> dict[str, Any]:
+    """`with_master` for one request with JSON in both directions. An empty response gives an empty object."""
+    data = None if body is None else json.dumps(body).encode()
+    response = with_master(config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds)
+    result: dict[str, Any] = json.loads(response or b"{}")
+    return result
+
+
+@contextmanager
+def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
+    """Turns an error response into a Refusal."""
+    try:
+        yield
+    except ApiError as error:
+        raise Refusal(f"{what}: {error.message}", hint) from None
+
+
+def probe(config: Config, path: str) -> tuple[bytes | None, str]:
+    """The body of a GET response, or None and why it failed, on one line."""
+    try:
+        return with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX), ""
+    except Refusal as refusal:
+        return None, refusal.message
+    except ApiError as error:
+        text = error.body.decode(errors="replace") or error.message
+        lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too
+        return None, f"{path} returns {error.code}: {'; '.join(lines)}"
+
+
+def get(config: Config, path: str) -> bytes | None:
+    return probe(config, path)[0]
 
 
 def why_unavailable(config: Config, path: str) -> str:
-    """Why a GET fails, on one line; "" if it succeeds."""
-    try:
-        response = call(config, "GET", path, seconds=SECONDS_MAX)
-    except Refusal as refusal:
-        return refusal.message
-    return "" if response.code == 200 else _failure(path, response)
+    return probe(config, path)[1]
 
 
 def node_conditions(config: Config) -> dict[str, dict[str, str]]:
     """The conditions of this host's Node, by type. If it cannot be read, Ready is Unknown and says why."""
-    path = f"/api/v1/nodes/{config.node_name}"
-    try:
-        response = call(config, "GET", path, seconds=SECONDS_MAX)
-    except Refusal as refusal:
-        return {"Ready": {"status": "Unknown", "message": refusal.message}}
-    if response.code != 200:
-        return {"Ready": {"status": "Unknown", "message": _failure(path, response)}}
-    return {each.get("type"): each for each in response.object().get("status", {}).get("conditions") or []}
+    body, failure = probe(config, f"/api/v1/nodes/{config.node_name}")
+    if body is None:
+        return {"Ready": {"status": "Unknown", "message": failure}}
+    return {each.get("type"): each for each in json.loads(body).get("status", {}).get("conditions") or []}
 
 
 def why_not_ready(conditions: dict[str, dict[str, str]]) -> str:
@@ -132,9 +113,3 @@ def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:
     """The agent's background tasks that are failing, each with its error; "" if there are none."""
     failing = conditions.get("TasksFailing", {})
     return failing.get("message") or "unknown" if failing.get("status") == "True" else ""
-
-
-def _failure(path: str, response: Answer) -> str:
-    text = response.object().get("message") or response.body.decode(errors="replace")
-    lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists the passed checks too
-    return f"{path} returns {response.code}: {'; '.join(lines)}"

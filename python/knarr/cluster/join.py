@@ -6,22 +6,24 @@ it accepts only servers with a certificate of that CA. It writes no files before
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import dataclasses
 import re
-import ssl
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from email.utils import parsedate_to_datetime
-from http.client import HTTPException
+from datetime import datetime
 from typing import Any
 from urllib.parse import urlsplit
 
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
+from knarr.client.kubeconfig import Connection
+from knarr.client.tunnel import server_time
 from knarr.cluster import lifecycle, log_config, raft_ca, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
-from knarr.cluster.health import Answer, ask, reason
+from knarr.cluster.health import no_response, send
 from knarr.cluster.masters import remember
 from knarr.cluster.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
@@ -187,74 +189,76 @@ def trusted(url: str, ca_hash: str) -> str:
     clock is wrong."""
     from knarr.kits.certificates import key_hash
 
-    strange = ssl.create_default_context()
-    strange.check_hostname, strange.verify_mode = False, ssl.CERT_NONE
+    unverified = Connection((url,), insecure=True)
     try:
-        answer = ask(f"{url}/ca.crt", strange, seconds=RESPONSE_SECONDS_MAX)
-        found = key_hash(answer.body)
-    except (OSError, HTTPException) as cause:
-        raise Refusal(f"{url} does not respond: {reason(cause)}", NO_RESPONSE) from None
-    except ValueError:
+        authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
+        found = key_hash(authority)
+        now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
+    except (ConnectionFailed, OSError, EOFError) as cause:
+        raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+    except (ApiError, ValueError):
         raise Refusal(f"{url} is not a knarr server: it does not publish a CA", ANOTHER) from None
     if found != ca_hash:
         raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", ANOTHER)
-    refuse_clock(answer)
-    return answer.body.decode()
+    refuse_clock(now)
+    return authority.decode()
 
 
-def refuse_clock(answer: Answer) -> None:
+def refuse_clock(server_now: datetime | None) -> None:
     """Raises Refusal if the clocks of the server and this host differ."""
-    date = answer.headers.get("Date")
-    ahead = time.time() - parsedate_to_datetime(date).timestamp() if date else 0.0
+    ahead = time.time() - server_now.timestamp() if server_now else 0.0
     if abs(ahead) > CLOCK_SECONDS_MAX:
         how = f"{abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'}"
         raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
 
 
-def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> Answer:
-    """Send a request to join, and repeat it while the cluster asks for patience. Raises Refusal."""
-    context = ssl.create_default_context(cadata=authority)
-    responses: list[Answer] = []
+def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
+    """Send a request to join, and repeat it while the cluster asks for patience. Raises Refusal, ApiError."""
+    connection = Connection((url,), ca=authority.encode(), token=token)
+    response: dict[str, Any] = {}
 
     def pending() -> str:
         try:
-            response = ask(f"{url}/knarr/v1/join", context, "POST", body, token, RESPONSE_SECONDS_MAX)
-        except (OSError, HTTPException) as cause:
-            if isinstance(getattr(cause, "reason", None), ssl.SSLCertVerificationError):
-                message = f"{url} could not prove that it belongs to that cluster: {reason(cause)}"
-                raise Refusal(message, ANOTHER) from None
-            raise Refusal(f"{url} does not respond: {reason(cause)}", NO_RESPONSE) from None
-        status = response.object()
-        if response.code in (429, 503) or (status.get("details") or {}).get("retryAfterSeconds"):
-            return str(status.get("message") or f"HTTP status {response.code}")
-        responses.append(response)
+            response.update(
+                send(connection, lambda http: http.call("POST", "/knarr/v1/join", None, body), RESPONSE_SECONDS_MAX)
+            )
+        except ConnectionFailed as cause:
+            if "the server's certificate" in cause.message:
+                reason = cause.message.split(": ")[1]
+                raise Refusal(f"{url} could not prove that it belongs to that cluster: {reason}", ANOTHER) from None
+            raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+        except ApiError as error:
+            if error.code in (429, 503) or error.retry_after:
+                return error.message
+            raise
         return ""
 
     wait_until(
         "the cluster to accept this host", pending, Deadline(BUSY_SECONDS_MAX), "see `knarr status` on a master", say
     )
-    return responses[0]
+    return response
 
 
 def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
     """The shared settings, so that the host can be checked against them before it joins. Empty if the master is too old
     for this request, or rejects the token: the request to join reports that. Raises Refusal."""
-    settings: dict[str, Any] = post(url, authority, token, {"settingsOnly": True}, say).object().get("settings", {})
-    return settings
+    try:
+        return dict(post(url, authority, token, {"settingsOnly": True}, say).get("settings", {}))
+    except ApiError:
+        return {}
 
 
 def told(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
     """The cluster's response to a request to join. Raises Refusal."""
-    answer = post(url, authority, token, asked, say)
-    found = answer.object()
-    if answer.code == 401:
-        raise Refusal("the token is unknown or has expired", ANOTHER)
-    if answer.code != 200:
-        hint = HINTS.get(answer.code, ANOTHER)
-        if answer.code == 409 and "member" in asked:
+    try:
+        return post(url, authority, token, asked, say)
+    except Unauthorized:
+        raise Refusal("the token is unknown or has expired", ANOTHER) from None
+    except ApiError as error:
+        hint = HINTS.get(error.code, ANOTHER)
+        if error.code == 409 and "member" in asked:
             hint += f"; a master that lost its disk comes back after `knarr member remove {asked['name']}` on another"
-        raise Refusal(f"the cluster refuses: {found.get('message') or answer.code}", hint)
-    return found
+        raise Refusal(f"the cluster refuses: {error.message}", hint) from None
 
 
 HINTS = {

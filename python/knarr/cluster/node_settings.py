@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
+from knarr import values
 from knarr.cluster.refusal import Refusal
 
 RESOURCES = ("cpu", "memory", "ephemeral-storage", "pid")
@@ -16,7 +17,6 @@ SIGNALS = (
     "imagefs.inodesFree",
     "pid.available",
 )
-UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 
 def reserved(items: Iterable[str]) -> dict[str, str]:
@@ -57,19 +57,20 @@ def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str])
 
 def is_amount(text: str, fractional: bool = False, least: int = 0) -> bool:
     """Whether this is a quantity that fits 64 bits. Only CPUs have thousandths: `memory=500m` is a typing error."""
-    from knarr.kits.quantity import quantity  # loads `decimal`, which a supervisor rarely needs
+    from knarr.kits.quantity import QUANTITY_MAX, quantity  # loads `decimal`, which a supervisor rarely needs
 
-    if re.search(r"[eE][-+]?\d{3}", text) or (text.endswith(("m", "u", "n")) and not fractional):
+    if text.endswith(("m", "u", "n")) and not fractional:
         return False
     try:
-        return least <= quantity(text) < 1 << 63
+        return least <= quantity(text) < QUANTITY_MAX
     except ValueError:
         return False
 
 
 def duration_seconds(text: str) -> float | None:
     """A duration such as 90s, 1h30m or 7d; None for other text."""
-    parts = re.findall(r"(\d+(?:\.\d+)?)([smhd])", text)
-    if not parts or "".join(number + unit for number, unit in parts) != text:
+    in_hours = re.sub(r"\d+(?:\.\d+)?d", lambda days: f"{float(days[0][:-1]) * 24:f}h", text)
+    try:
+        return values.duration_seconds(in_hours) if text[:1].isdigit() else None
+    except ValueError:
         return None
-    return sum(float(number) * UNIT_SECONDS[unit] for number, unit in parts)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from knarr.cluster import pki
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.health import call
+from knarr.cluster.health import call, failing_as
 from knarr.cluster.prepare import alone
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import LEAF_DAYS, request
@@ -63,11 +63,9 @@ def is_due(config: Config) -> bool:
 def ask_cluster(config: Config) -> None:
     folder: Path = config.paths.pki
     requests = {name: request(pki.read_key(folder / f"{name}.key")) for name in NODE_FILES}
-    answer = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
-    found = answer.object()
-    if answer.code == 401:
+    if pki.read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
         raise Refusal("this node's certificate has expired", "run `knarr down --purge`, then join again")
-    if answer.code != 200:
-        raise Refusal(f"the cluster refuses: {found.get('message') or answer.code}", "see `knarr status`")
+    with failing_as("the cluster refuses"):
+        found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
     for name in NODE_FILES:
         write_private(folder / f"{name}.crt", found["certificates"][name].encode())

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.cluster.config import Config, is_given, remembered, resolved, settle, write_private
-from knarr.cluster.group import answered, group
-from knarr.cluster.health import call
+from knarr.cluster.group import group
+from knarr.cluster.health import call, failing_as
 from knarr.cluster.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of
@@ -36,10 +36,8 @@ def save(config: Config, file: Path) -> dict[str, Any]:
     if file.exists():
         raise Refusal(f"{file} exists", "name a new file")
     found = group(config)
-    begun = call(config, "POST", "/knarr/v1/snapshots", {})
-    if begun.code != 202:
-        answered(begun, "cannot save a snapshot")
-    data = Path(begun.object()["file"])
+    with failing_as("cannot save a snapshot"):
+        data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
     await_written(config, data)
     about = {
         "cluster": found["cluster"],

@@ -15,13 +15,15 @@ import string
 from dataclasses import dataclass
 from typing import Any
 
+from knarr.client.errors import NotFound
 from knarr.cluster.config import Config
-from knarr.cluster.health import Answer, call
+from knarr.cluster.health import call, failing_as
 from knarr.cluster.node_settings import duration_seconds
 from knarr.cluster.refusal import Refusal
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
+ON_A_MASTER = "run it on a master"
 MASTERS = "system:bootstrappers:knarr:masters"
 TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
 LETTERS = string.ascii_lowercase + string.digits
@@ -65,15 +67,17 @@ def create(config: Config, master: bool, seconds: float) -> Token:
         data["auth-extra-groups"] = MASTERS
     metadata = {"name": f"bootstrap-token-{id}", "namespace": "kube-system"}
     body = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": SECRET_TYPE, "stringData": data}
-    answered(call(config, "POST", SECRETS, body), 201, "cannot create the token")
+    with failing_as("cannot create the token", ON_A_MASTER):
+        call(config, "POST", SECRETS, body)
     return Token(f"{id}.{secret}", master, expires)
 
 
 def listed(config: Config) -> list[Token]:
     """All tokens, including expired ones. Raises Refusal."""
     path = f"{SECRETS}?fieldSelector=type%3D{SECRET_TYPE.replace('/', '%2F')}"
-    answer = answered(call(config, "GET", path), 200, "cannot list the tokens")
-    return [found for item in answer["items"] if (found := read(item)) is not None]
+    with failing_as("cannot list the tokens", ON_A_MASTER):
+        items = call(config, "GET", path)["items"]
+    return [found for item in items if (found := read(item)) is not None]
 
 
 def read(secret: dict[str, Any]) -> Token | None:
@@ -94,22 +98,16 @@ def delete(config: Config, token: str) -> None:
     id = token.partition(".")[0]
     if not re.fullmatch(r"[a-z0-9]{6}", id):
         raise Refusal(f"{token!r} is not a token", "see `knarr token list`")
-    answer = call(config, "DELETE", f"{SECRETS}/bootstrap-token-{id}")
-    if answer.code == 404:
-        raise Refusal(f"there is no token {id}", "see `knarr token list`")
-    answered(answer, 200, f"cannot delete the token {id}")
-
-
-def answered(answer: Answer, code: int, what: str) -> dict[str, Any]:
-    found = answer.object()
-    if answer.code != code:
-        raise Refusal(f"{what}: {found.get('message') or answer.code}", "run it on a master")
-    return found
+    with failing_as(f"cannot delete the token {id}", ON_A_MASTER):
+        try:
+            call(config, "DELETE", f"{SECRETS}/bootstrap-token-{id}")
+        except NotFound:
+            raise Refusal(f"there is no token {id}", "see `knarr token list`") from None
 
 
 def seconds_of(text: str) -> float:
     """Parse a duration in Go's format: 24h, 1h30m, 90s; 0 for unlimited. Raises Refusal."""
-    seconds = 0.0 if text == "0" else duration_seconds(text)
+    seconds = duration_seconds(text)
     if seconds is None:
         raise Refusal(
             f"--ttl {text!r} is not a duration",

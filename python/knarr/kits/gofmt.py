@@ -1,4 +1,4 @@
-"""Prints values like Go's package fmt, for the templates of `-o`: `%v`, `%#v` and printf.
+"""Prints values like Go's package fmt: `%v`, `%#v`, `%q` and printf.
 
 Values are those of JSON. An int stands for an int64, and a float for a float64.
 """
@@ -77,6 +77,16 @@ def number(value: float) -> str:
     mantissa, _, exponent = f"{value:.{digits}e}".partition("e")
     power = int(exponent)
     return f"{value:.{max(0, digits - power)}f}" if -4 <= power < 6 else f"{mantissa}e{power:+03}"
+
+
+def duration(seconds: float) -> str:
+    """A time.Duration: `1m30s`, `2h0m0s`, `500ms`."""
+    if 0 < seconds < 1:
+        return f"{seconds * 1000:g}ms"
+    minutes, rest = divmod(seconds, 60)
+    hours, minutes = divmod(int(minutes), 60)
+    text = f"{hours}h" if hours else ""
+    return text + (f"{minutes}m" if hours or minutes else "") + f"{rest:g}s"
 
 
 def quoted(text: str) -> str:

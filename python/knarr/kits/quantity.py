@@ -3,29 +3,28 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Mapping
 from fractions import Fraction
 from functools import lru_cache
 
-_BINARY = {"Ki": 10, "Mi": 20, "Gi": 30, "Ti": 40, "Pi": 50, "Ei": 60}
-_DECIMAL = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
+from knarr._core import Quantity
+
 _NONE = Fraction(0)
-_FORM = re.compile(r"([+-]?(?:\d+(?:\.\d*)?|\.\d+))(Ki|Mi|Gi|Ti|Pi|Ei|[numkMGTPE]|[eE][+-]?\d+)?")
+_NANO = 10**9
+QUANTITY_MAX = (1 << 63) - 1
 
 
 @lru_cache(maxsize=1024)  # a cluster's pods ask for the same few amounts
 def quantity(text: str | int | float) -> Fraction:
-    """Raises ValueError for an invalid quantity."""
-    found = _FORM.fullmatch(str(text))
-    if found is None:
+    """Parsed by the core: rounded up to billionths, and at most QUANTITY_MAX. Raises ValueError."""
+    if not any(map(str.isdigit, text := str(text))):  # Kubernetes reads `Mi` as 0
         raise ValueError(f"not a quantity: {text!r}")
-    number, suffix = Fraction(found[1]), found[2] or ""
-    if suffix in _BINARY:
-        return number * (1 << _BINARY[suffix])
-    if suffix in _DECIMAL:
-        return number * Fraction(10) ** _DECIMAL[suffix]
-    return number * Fraction(10) ** int(suffix[1:])
+    try:
+        parsed = Quantity(text)
+    except ValueError:
+        raise ValueError(f"not a quantity: {text!r}") from None
+    rest = 0 if abs(parsed.value) >= QUANTITY_MAX else ((parsed - parsed.value) * _NANO).value
+    return parsed.value + Fraction(rest, _NANO)
 
 
 def amount(resources: Mapping[str, str] | None, name: str) -> Fraction:

@@ -157,6 +157,7 @@ class Session:
     @cached_property
     def http(self) -> HttpClient:
         client = self.client(Blocking())
+        client.timeout_seconds = self._timeout or client.timeout_seconds
         if self._global("match-server-version"):
             version = finish(client.call("GET", "/version"))["gitVersion"]
             if version.partition("+")[0] != VERSION:

@@ -18,6 +18,7 @@ from knarr.client.protocol import Object
 from knarr.kits import clock
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError
+from knarr.values import merged
 
 WATCHES: Final = 18
 """The watches of a kubelet and a kube-proxy together, including the one for the node's pods."""
@@ -125,13 +126,6 @@ class HollowNodes:
         """Advance their clock, and renew every Lease."""
         self.running.advance(seconds)
         await self._client.wire.do(self.running.renew)
-
-
-def merged(plain: Any, given: Any) -> Any:
-    """Mappings are merged; everything else is replaced."""
-    if isinstance(plain, Mapping) and isinstance(given, Mapping):
-        return {**plain, **{key: merged(plain.get(key), value) for key, value in given.items()}}
-    return given
 
 
 def _plain(name: str, labels: Mapping[str, str]) -> Object:

@@ -22,7 +22,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.load.host import Usage, connections
-from knarr.load.nodes import HollowNodes, merged
+from knarr.load.nodes import HollowNodes
 from knarr.load.remove import remove
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
@@ -31,6 +31,7 @@ from knarr.load.steps import LABEL, Progress, Say, Steps, TimeUp
 from knarr.load.watcher import Watcher
 from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError
+from knarr.values import merged
 
 _NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 _NODES: Final = Resource("", "v1", "nodes", "Node", namespaced=False)

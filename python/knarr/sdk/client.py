@@ -17,22 +17,24 @@ import os
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar, overload
 
 from knarr._core import check
-from knarr.client import workloads
+from knarr.client import drain, workloads
 from knarr.client.errors import ApiError, Expired, Forbidden, NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import PatchBody, PatchType
+from knarr.client.remote import Session, open_session
 from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, selector
 from knarr.sdk.log_search import LogSearch
 from knarr.sdk.objects import InputError, Object, read, wrap
-from knarr.sdk.streams import Command, Listing, Logs, Session, open_session
+from knarr.sdk.streams import Command, Listing, Logs
 from knarr.sdk.wait import Condition, WaitTimeout, parse, why_not
 
 if TYPE_CHECKING:
@@ -335,14 +337,7 @@ class Client(LogSearch):
     async def evict(self, pod: Any, *, namespace: str | None = None, grace_period: int | None = None) -> None:
         """Evict a pod, like draining a node does. Raises TooManyRequests if a disruption budget forbids it now."""
         found = await self._kinds.target(pod, "", namespace, "pod")
-        body: dict[str, Any] = {
-            "apiVersion": "policy/v1",
-            "kind": "Eviction",
-            "metadata": {"name": found.name, "namespace": found.namespace},
-        }
-        if grace_period is not None:
-            body["deleteOptions"] = {"gracePeriodSeconds": grace_period}
-        await self._http.create(found.resource, body, found.namespace, name=found.name, subresource="eviction")
+        await drain.evict(self._http, found.namespace, found.name, drain.Options(grace_period=grace_period))
 
     def _params(self, dry_run: bool) -> dict[str, str]:
         params = {"fieldManager": self._manager, "fieldValidation": "Strict"}
@@ -487,9 +482,8 @@ class Client(LogSearch):
         tty: bool,
     ) -> Command:
         async def begin() -> Session:
-            found, _, chosen = await self._pod(pod, namespace)
+            found, name = await self._pod_and_container(container, namespace, pod)
             path = found.resource.path(found.namespace, found.name, subresource)
-            name = container or (workloads.default_container(chosen, None) if chosen is not None else "")
             interactive = stdin not in (None, False)
             return await open_session(self._http, path, name, words, stdin=interactive, tty=tty)
 
@@ -520,7 +514,11 @@ class Client(LogSearch):
         """Copy a file or folder between this machine and a container, which must have tar. One side is `pod:/path`."""
         from knarr.sdk.copy import copy
 
-        await copy(self, source, to, container, namespace)
+        await copy(self._http, partial(self._pod_and_container, container, namespace), source, to)
+
+    async def _pod_and_container(self, container: str, namespace: str | None, pod: Any) -> tuple[Target, str]:
+        found, _, chosen = await self._pod(pod, namespace)
+        return found, container or (workloads.default_container(chosen, None) if chosen is not None else "")
 
 
 def _is_prerequisite(item: Object) -> bool:

@@ -1,72 +1,57 @@
-"""Copies files into and out of containers with the container's own tar, like `kubectl cp`."""
+"""`Client.cp`: reads its two paths, and turns a failure of tar into an exception."""
 
 from __future__ import annotations
 
-import io
 import os
-import tarfile
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING
 
-from knarr.sdk.objects import InputError
-from knarr.sdk.streams import STDERR, STDOUT
-from knarr.sdk.unpack import unpack
+from knarr.client.copy import Container, download, is_directory, upload
+from knarr.client.errors import InputError
+from knarr.client.http import HttpClient
+from knarr.client.remote import Session, open_session
+from knarr.client.wire import Blocking, finish
+from knarr.sdk.kinds import Target
 
-if TYPE_CHECKING:
-    from knarr.sdk.client import Client
+Location = str | os.PathLike[str]
 
 
 async def copy(
-    client: Client,
-    source: str | os.PathLike[str],
-    to: str | os.PathLike[str],
-    container: str,
-    namespace: str | None,
+    http: HttpClient, resolve: Callable[[str], Awaitable[tuple[Target, str]]], source: Location, to: Location
 ) -> None:
-    """See `Client.cp`. Raises InputError, OSError."""
-    here, there = _remote(source), _remote(to)
-    if (here is None) == (there is None):
+    """resolve: the pod and the container that a name stands for. Raises InputError, OSError."""
+    inside = [each for each in (source, to) if isinstance(each, str) and ":" in each]
+    if len(inside) != 1:
         raise InputError("one of the two paths must be in a pod: write it as 'POD:/PATH'")
-    if there is not None:
-        await _upload(client, Path(source), *there, container, namespace)
-    elif here is not None:
-        await _download(client, *here, Path(to), container, namespace)
+    name, _, text = inside[0].partition(":")
+    path, (pod, container_name) = PurePosixPath(text), await resolve(name)
+    sessions: list[Session] = []
+    output = bytearray()
 
+    def start(command: Sequence[str], stdin: bool) -> Session:
+        url = pod.resource.path(pod.namespace, pod.name, "exec")
+        sessions.append(finish(open_session(http.blocking(), url, container_name, command, stdin=stdin, tty=False)))
+        return sessions[-1]
 
-def _remote(place: str | os.PathLike[str]) -> tuple[str, PurePosixPath] | None:
-    pod, colon, path = str(place).partition(":")
-    return (pod, PurePosixPath(path)) if colon and isinstance(place, str) else None
+    def run() -> None:
+        container = Container(start, lambda _, data: output.extend(data))
+        if inside[0] is source:
+            ended = download(container, str(path), Path(to, path.name) if os.path.isdir(to) else Path(to))
+        else:
+            local = Path(source)
+            local.lstat()
+            is_parent = not path.name or (not local.is_dir() and is_directory(container, str(path)))
+            ended = upload(container, local, str(path / local.name if is_parent else path))
+        if ended.exit_code:
+            raise OSError(f"{name}:{path}: {output.decode(errors='replace').strip()}")
 
+    try:
+        if isinstance(http.wire, Blocking):
+            run()
+        else:
+            import asyncio
 
-async def _upload(
-    client: Client, source: Path, pod: str, to: PurePosixPath, container: str, namespace: str | None
-) -> None:
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w") as archive:
-        archive.add(source, arcname=to.name or source.name)
-    folder = str(to.parent) if to.name else str(to)
-    done = await client.exec(
-        pod, ["tar", "-xmf", "-", "-C", folder], container, namespace=namespace, stdin=packed.getvalue()
-    )
-    if done.exit_code:
-        raise OSError(f"{pod}:{to}: {done.stderr.strip() or done.stdout.strip()}")
-
-
-async def _download(
-    client: Client, pod: str, source: PurePosixPath, to: Path, container: str, namespace: str | None
-) -> None:
-    said = b""
-    packed = io.BytesIO()
-    command = ["tar", "-cf", "-", "-C", str(source.parent), source.name]
-    async with client.exec(pod, command, container, namespace=namespace) as session:
-        async for channel, data in session:
-            if channel == STDOUT:
-                packed.write(data)
-            elif channel == STDERR:
-                said += data
-    if session.exit_code:
-        raise OSError(f"{pod}:{source}: {said.decode(errors='replace').strip()}")
-    packed.seek(0)
-    target = to / source.name if to.is_dir() else to  # noqa: ASYNC240 - a look at a local folder
-    with tarfile.open(fileobj=packed) as archive:
-        unpack(archive, target)
+            await asyncio.to_thread(run)
+    finally:
+        for session in sessions:  # this also ends the thread of a cancelled copy
+            finish(session.close())

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
 
+from knarr.client.errors import ConnectionFailed
+from knarr.client.forward import Forwarder, check_access, listen
 from knarr.client.http import HttpClient
 from knarr.sdk.kinds import Target
 
@@ -17,16 +18,19 @@ class Forward:
         self._target = target
         self.remote_port = port
         self._local = local_port
-        self._listener: Any = None
         self.port = 0
 
     async def __aenter__(self) -> int:
         found = await self._target()
-        path = f"{found.resource.path(found.namespace, found.name, 'portforward')}?ports={self.remote_port}"
-        self._listener = await self._http.wire.do(self._http.transport.forward, path, self._local)
-        port: int = self._listener.port
-        self.port = port
-        return port
+        path = found.resource.path(found.namespace, found.name, "portforward")
+        await check_access(self._http, path)
+        try:
+            listener = listen("127.0.0.1", self._local)
+        except OSError as error:
+            raise ConnectionFailed(f"127.0.0.1:{self._local} cannot be opened: {error}") from None
+        self.port = int(listener.getsockname()[1])
+        self._forwarder = Forwarder(self._http.blocking(), path, self.remote_port, listener)
+        return self.port
 
     async def __aexit__(self, *exc: object) -> None:
-        self._listener.close()
+        self._forwarder.close()

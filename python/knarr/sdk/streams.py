@@ -6,23 +6,16 @@ in client.logs("web-0", follow=True)`.
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable
-from typing import Any, Final, Generic, NamedTuple, TypeVar
-from urllib.parse import urlencode
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
+from typing import Any, Generic, NamedTuple, TypeVar
 
-from knarr.client.errors import ApiError
-from knarr.client.http import HttpClient
-from knarr.client.wire import Wire
+from knarr.client.remote import STDERR as STDERR
+from knarr.client.remote import STDIN as STDIN
+from knarr.client.remote import STDOUT as STDOUT
+from knarr.client.remote import CommandFailed as CommandFailed
+from knarr.client.remote import Session as Session
 
 T = TypeVar("T")
-STDIN: Final = 0
-STDOUT: Final = 1
-STDERR: Final = 2
-_ERROR: Final = 3
-_RESIZE: Final = 4
-_PIECE_BYTES: Final = 32 << 10  # maximum size of a message with standard input
-_PROTOCOLS: Final = "v5.channel.k8s.io, v4.channel.k8s.io"
 
 
 class Listing(Generic[T]):
@@ -71,73 +64,6 @@ class Ended(NamedTuple):
     exit_code: int
     stdout: str
     stderr: str
-
-
-class CommandFailed(ApiError):
-    """The command could not be run in the container."""
-
-
-class Session:
-    """A running command in a container. Iterating yields (channel, bytes): STDOUT or STDERR."""
-
-    def __init__(self, wire: Wire, channels: Any) -> None:
-        self._wire = wire
-        self._channels = channels
-        self.exit_code: int | None = None
-
-    async def write(self, data: str | bytes) -> None:
-        """Write to its standard input."""
-        raw = data.encode() if isinstance(data, str) else data
-        for start in range(0, len(raw), _PIECE_BYTES):
-            await self._wire.do(self._channels.send, STDIN, raw[start : start + _PIECE_BYTES])
-
-    async def close_stdin(self) -> None:
-        """Close its standard input. Servers before Kubernetes 1.30 do not support this."""
-        await self._wire.do(self._channels.close_channel, STDIN)
-
-    async def resize(self, columns: int, rows: int) -> None:
-        size = json.dumps({"Width": columns, "Height": rows}).encode()
-        await self._wire.do(self._channels.send, _RESIZE, size)
-
-    async def read(self) -> tuple[int, bytes] | None:
-        """The next (channel, bytes); None when the command has ended, and then `exit_code` is set."""
-        while (message := await self._wire.do(self._channels.next)) is not None:
-            channel, data = message
-            if channel == _ERROR:
-                self.exit_code = exit_code(data)
-            elif data:
-                return channel, data
-        return None
-
-    async def __aiter__(self) -> AsyncIterator[tuple[int, bytes]]:
-        while (message := await self.read()) is not None:
-            yield message
-
-    async def close(self) -> None:
-        await self._wire.do(self._channels.close)
-
-
-async def open_session(
-    http: HttpClient, path: str, container: str, command: Iterable[str] = (), *, stdin: bool, tty: bool
-) -> Session:
-    """Run a command, or connect to the container's running process. path: the pod's `exec` or `attach`. container "":
-    the server chooses. With a terminal, there is no separate standard error. Raises ApiError."""
-    query = [("command", word) for word in command]
-    flags = {"stdin": stdin, "stdout": True, "stderr": not tty, "tty": tty}
-    query += [(name, "true") for name, on in flags.items() if on]
-    query += [("container", container)] if container else []
-    return Session(http.wire, await http.wire.do(http.transport.socket, f"{path}?{urlencode(query)}", _PROTOCOLS))
-
-
-def exit_code(status: bytes) -> int:
-    """Interpret the Status on the error channel. Raises CommandFailed if the command could not be run."""
-    said = json.loads(status)
-    if said.get("status") == "Success":
-        return 0
-    for cause in (said.get("details") or {}).get("causes") or []:
-        if cause.get("reason") == "ExitCode":
-            return int(cause["message"])
-    raise CommandFailed(int(said.get("code") or 500), said.get("reason") or "", said.get("message") or "it failed")
 
 
 class Command:

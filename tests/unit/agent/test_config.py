@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from knarr.agent.images.pull import credentials, default_policy, default_tag
 from knarr.agent.pods.admission import admit, demands
 from knarr.agent.pods.container_start import read_termination
-from knarr.agent.pods.env import ConfigError, Sources, environment, expand, go_quote, resource_value, service_variables
+from knarr.agent.pods.env import ConfigError, Sources, environment, expand, resource_value, service_variables
 from knarr.agent.pods.podspec import (
     TERMINATION_PATH,
     NodeFacts,
@@ -28,6 +28,7 @@ from knarr.agent.pods.podspec import (
 from knarr.agent.pods.resources import container_limits, oom_score, pod_limits, qos_class
 from knarr.agent.pods.security import container_security
 from knarr.agent.runtime import Container, ContainerState, Image
+from knarr.kits.gofmt import quoted
 from knarr.kits.quantity import milli, quantity, whole
 
 
@@ -172,7 +173,7 @@ def test_resource_divisors_round_up() -> None:
 
 
 def test_labels_are_quoted_as_go_does() -> None:
-    assert go_quote('a"b\\\n\x01é') == '"a\\"b\\\\\\n\\x01é"'
+    assert quoted('a"b\\\n\x01é') == '"a\\"b\\\\\\n\\x01é"'
 
 
 @pytest.mark.parametrize(

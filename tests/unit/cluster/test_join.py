@@ -3,15 +3,14 @@ correctly. Method: the functions that parse flags, with given texts."""
 
 from __future__ import annotations
 
-import time
-from email.message import Message
-from email.utils import formatdate
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from knarr.client.errors import of_status
 from knarr.cluster import pki, registration, tokens
 from knarr.cluster.config import load, settle
-from knarr.cluster.health import Answer
 from knarr.cluster.join import checked_server, join, refuse_clock, told
 from knarr.cluster.refusal import Refusal
 
@@ -60,12 +59,9 @@ def test_a_server_is_an_address_with_a_port_or_without() -> None:
 
 @pytest.mark.parametrize(("seconds", "how"), [(-120, "ahead of"), (120, "behind")])
 def test_a_clock_that_is_off_is_named(seconds: int, how: str) -> None:
-    headers = Message()
-    headers["Date"] = formatdate(time.time() + seconds, usegmt=True)
     with pytest.raises(Refusal, match=f"clock is 1[12][0-9] s {how} the master's"):
-        refuse_clock(Answer(200, b"", headers))
-    headers.replace_header("Date", formatdate(usegmt=True))
-    refuse_clock(Answer(200, b"", headers))
+        refuse_clock(datetime.now(UTC) + timedelta(seconds=seconds))
+    refuse_clock(datetime.now(UTC))
 
 
 def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> None:
@@ -100,9 +96,9 @@ def test_a_torn_command_is_refused_before_anybody_is_asked(tmp_path: Path, token
 
 
 def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
-    busy = (503, b'{"message": "no leader"}')
-    responses = [busy, (409, b'{"details": {"retryAfterSeconds": 2}}'), (200, b'{"masters": []}'), busy]
-    monkeypatch.setattr("knarr.cluster.join.ask", lambda *_: Answer(*responses.pop(0), Message()))
+    busy = of_status({"message": "no leader"}, 503)
+    responses = [busy, of_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
+    monkeypatch.setattr("knarr.cluster.join.send", Mock(side_effect=responses))
     assert told("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
     monkeypatch.setattr("knarr.cluster.join.BUSY_SECONDS_MAX", 0)
     with pytest.raises(Refusal, match="waiting for the cluster to accept this host: no leader"):

@@ -7,7 +7,6 @@ import json
 import os
 import time
 from collections.abc import Iterator
-from email.message import Message
 from pathlib import Path
 
 import pytest
@@ -96,7 +95,7 @@ def test_status_reports_the_conditions_of_the_node(
         {"type": "TasksFailing", "status": failing, "message": "images: disk full"},
     ]
     bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
-    monkeypatch.setattr(health, "call", lambda *call, **_: health.Answer(200, bodies.get(call[2], b"{}"), Message()))
+    monkeypatch.setattr(health, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
     found = lifecycle.status(running.config)
     problem = lifecycle.problem(found)
     assert (problem and problem.message) == expected

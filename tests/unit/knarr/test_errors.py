@@ -4,6 +4,7 @@ fails if one is missing."""
 from __future__ import annotations
 
 import pytest
+from knarr.client.errors import of_status
 from knarr.errors import REASONS, OpenError, StatusError, cause
 
 CAUSES = [
@@ -113,3 +114,15 @@ def test_an_unknown_reason_stays() -> None:
 def test_open_error_has_a_hint() -> None:
     error = OpenError("segment 3 is damaged at offset 17", "restore a snapshot")
     assert (str(error), error.hint) == ("segment 3 is damaged at offset 17", "restore a snapshot")
+
+
+@pytest.mark.parametrize("reason", ["NotFound", "AlreadyExists", "Conflict", "Invalid", "Forbidden", "Expired"])
+def test_the_servers_class_catches_the_clients_error(reason: str) -> None:
+    served = StatusError.by_reason[reason]("why", {"causes": [{"field": "a"}]})
+    received = of_status(served.status())
+    assert isinstance(received, type(served)) and received.status() == served.status()
+    assert served.causes == received.causes() == [{"field": "a"}]
+
+
+def test_names_are_quoted_as_by_go() -> None:
+    assert StatusError.not_found("", "pods", "a\x01é").message == 'pods "a\\x01é" not found'

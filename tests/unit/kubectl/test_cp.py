@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from knarr.kubectl.commands.cp import Spec, packed_name, parse
+from knarr.client.copy import packed_name
+from knarr.kubectl.commands.cp import Spec, parse
 from knarr.kubectl.errors import CommandError
 
 
@@ -18,7 +19,7 @@ def test_files_here_and_in_containers() -> None:
 
 @pytest.mark.parametrize(
     ("path", "name"),
-    [("/tmp/file", "tmp/file"), ("../../etc", "etc"), ("a/./b/../c", "a/c"), ("/", ""), (".", ""), ("..", "")],
+    [("/tmp/file", "tmp/file"), ("../../etc", "etc"), ("a/./b/../c", "c"), ("/", ""), (".", ""), ("..", "")],
 )
 def test_the_names_in_an_archive(path: str, name: str) -> None:
     assert packed_name(path) == name

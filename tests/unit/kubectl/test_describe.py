@@ -10,7 +10,8 @@ from knarr.kubectl.describe.access import rows
 from knarr.kubectl.describe.amounts import limits, requests
 from knarr.kubectl.describe.generic import title
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, duration, selector
+from knarr.kubectl.describe.values import annotation_lines, duration
+from knarr.values import selector_text
 
 MINUTE, HOUR, DAY, YEAR = 60, 3600, 86400, 365 * 86400
 
@@ -61,8 +62,11 @@ def test_selector() -> None:
         {"key": "old", "operator": "DoesNotExist"},
         {"key": "a", "operator": "Exists"},
     ]
-    assert selector({"matchLabels": {"app": "x"}, "matchExpressions": expressions}) == "a,app=x,!old,tier in (api,web)"
-    assert selector({}) == selector(None) == ""
+    assert (
+        selector_text({"matchLabels": {"app": "x"}, "matchExpressions": expressions})
+        == "a,app=x,!old,tier in (api,web)"
+    )
+    assert selector_text({}) == selector_text(None) == ""
 
 
 def test_long_annotations_are_cut() -> None:

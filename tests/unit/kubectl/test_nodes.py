@@ -5,17 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from knarr.client.drain import Options, Verdict, verdict
+from knarr.client.errors import NotFound
+from knarr.kits.gofmt import duration
 from knarr.kubectl.commands.taint import changed, parse
-from knarr.kubectl.drain.evictions import Verdict, duration, verdict
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.flags import Flag, Flags
 
 OLD = {"key": "a", "value": "1", "effect": "NoSchedule"}
-
-
-def flags(**given: bool) -> Flags:
-    names = ("force", "ignore-daemonsets", "delete-emptydir-data")
-    return Flags(Flag(name, "", given.get(name.replace("-", "_"), False)) for name in names)
 
 
 def test_taints() -> None:
@@ -48,19 +44,23 @@ def pod(*, owner: str = "", phase: str = "Running", volumes: Any = (), annotatio
     return {"metadata": meta, "spec": {"volumes": volumes}, "status": {"phase": phase}}
 
 
-def judge(item: dict[str, Any], given: Flags) -> Verdict:
-    return verdict(item, given, lambda item, given: Verdict())
-
-
 def test_pods_that_must_leave() -> None:
-    assert judge(pod(owner="ReplicaSet"), flags()) == Verdict()
-    assert judge(pod(phase="Failed"), flags()) == Verdict()
-    assert not judge(pod(annotations={"kubernetes.io/config.mirror": "x"}), flags(force=True)).remove
+    assert verdict(pod(owner="ReplicaSet"), Options()) == Verdict()
+    assert verdict(pod(phase="Failed"), Options()) == Verdict()
+    assert not verdict(pod(annotations={"kubernetes.io/config.mirror": "x"}), Options(force=True)).remove
     local = pod(owner="ReplicaSet", volumes=[{"name": "v", "emptyDir": {}}])
-    assert "--delete-emptydir-data" in judge(local, flags()).error
-    assert judge(local, flags(delete_emptydir_data=True)).remove
-    assert "--force" in judge(pod(), flags()).error
-    assert judge(pod(), flags(force=True)).warning == "deleting Pods that declare no controller"
+    assert "--delete-emptydir-data" in verdict(local, Options()).error
+    assert verdict(local, Options(delete_emptydir_data=True)).remove
+    assert "--force" in verdict(pod(), Options()).error
+    assert verdict(pod(), Options(force=True)).warning == "deleting Pods that declare no controller"
+
+
+def test_the_pod_of_a_daemon_set_stays_unless_it_is_an_orphan() -> None:
+    item, missing = pod(owner="DaemonSet"), NotFound(404, "NotFound", "no such DaemonSet")
+    assert "--ignore-daemonsets" in verdict(item, Options()).error
+    assert verdict(item, Options(ignore_daemonsets=True)) == Verdict(False, "ignoring DaemonSet-managed Pods")
+    assert verdict(item, Options(ignore_daemonsets=True), missing).error == "no such DaemonSet"
+    assert verdict(item, Options(force=True), missing).remove
 
 
 def test_durations() -> None:

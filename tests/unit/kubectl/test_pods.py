@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.client.workloads import by_activity, by_logging, selector_of, written
+from knarr.client.workloads import by_activity, by_logging, selector_of
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.workloads.pods import container_to_use
+from knarr.values import selector_text
 
 
 def pod(name: str, *, phase: str = "Running", ready: str = "", restarts: int = 0, node: str = "n") -> dict[str, Any]:
@@ -59,7 +60,10 @@ def test_selectors_as_text() -> None:
         {"key": "c", "operator": "Exists"},
         {"key": "d", "operator": "DoesNotExist"},
     ]
-    assert written({"matchLabels": {"app": "web"}, "matchExpressions": rules}) == "app=web,a in (1,2),b notin (3),c,!d"
+    assert (
+        selector_text({"matchLabels": {"app": "web"}, "matchExpressions": rules})
+        == "a in (1,2),app=web,b notin (3),c,!d"
+    )
     service: dict[str, Any] = {"kind": "Service", "apiVersion": "v1", "metadata": {"name": "web"}}
     assert selector_of(service | {"spec": {"selector": {"app": "web"}}}) == "app=web"
     with pytest.raises(ValueError, match="Service is defined without a selector"):

@@ -7,10 +7,10 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from knarr.client.kubeconfig import Connection
+from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.client.tunnel import Tunnel
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.proxy.server import Filter, Server, patterns
-from knarr.kubectl.proxy.upstream import Upstream
 
 FILTER = Filter(patterns("^.*"), patterns("^localhost$"), patterns("^/api/.*/exec,^/secret"), patterns("^PUT$"))
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -32,7 +32,7 @@ async def ask(request: bytes, headers: tuple[tuple[str, str], ...] = ()) -> tupl
 
     server = await asyncio.start_server(api, "127.0.0.1", 0)
     url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-    upstream = Upstream(Connection((url,), token="t", headers=headers))
+    upstream = Tunnel(Connection((url,), token="t", headers=headers))
     proxy = Server(upstream, FILTER, api_prefix="/", server_path="", files=None, static_prefix="/static/")
     listener = await asyncio.start_server(proxy.serve, "127.0.0.1", 0)
     reader, writer = await asyncio.open_connection(*listener.sockets[0].getsockname())
@@ -90,3 +90,8 @@ def test_nothing_follows_a_request(headers: str, body: bytes) -> None:
 def test_patterns_are_checked() -> None:
     with pytest.raises(CommandError, match="no regular expression"):
         patterns("a,(")
+
+
+def test_a_server_behind_a_proxy_is_rejected_without_showing_the_password() -> None:
+    with pytest.raises(ConfigError, match=r"^the server is behind the proxy gate:3128, and"):
+        Tunnel(Connection(("https://api",), proxy="http://user:secret@gate:3128"))

@@ -14,6 +14,7 @@ from functools import lru_cache
 from itertools import chain
 from typing import Any
 
+from knarr.kits.gofmt import quoted
 from knarr.kits.quantity import amount, quantity
 
 from ..runtime import RuntimeCallError
@@ -90,25 +91,7 @@ def format_map(values: Mapping[str, str] | None) -> str:
 
 @lru_cache(maxsize=4)  # cached, because a pod may have thousands of files with its annotations
 def _format_items(items: tuple[tuple[str, str], ...]) -> str:
-    return "\n".join(f"{key}={go_quote(value)}" for key, value in sorted(items))
-
-
-def go_quote(text: str) -> str:
-    """strconv.Quote."""
-    named = {"\a": "\\a", "\b": "\\b", "\f": "\\f", "\n": "\\n", "\r": "\\r", "\t": "\\t", "\v": "\\v"}
-    named |= {'"': '\\"', "\\": "\\\\"}
-    parts = []
-    for char in text:
-        code = ord(char)
-        if char in named:
-            parts.append(named[char])
-        elif char.isprintable():
-            parts.append(char)
-        elif code < 0x80:
-            parts.append(f"\\x{code:02x}")
-        else:
-            parts.append(f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}")
-    return '"' + "".join(parts) + '"'
+    return "\n".join(f"{key}={quoted(value)}" for key, value in sorted(items))
 
 
 _POD_LEVEL = ("cpu", "memory")  # the resources that can have pod-level limits and that resourceFieldRef supports

@@ -23,6 +23,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from knarr.kits.gofmt import duration
+
 from ..runtime import Container, ContainerState, Sandbox
 from .observed import CrashBackoff, Failure, Observed, Rejection, deleting, seconds
 from .podspec import CONTAINER_HASH, container_hash
@@ -366,18 +368,12 @@ def _start(
         backoff = CrashBackoff(CRASH_BACKOFF_FIRST, now)
     elif now < finished + held.delay:
         where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
-        text = f"back-off {_duration(held.delay)} restarting failed container={name} pod={where}"
+        text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={where}"
         until = finished + held.delay
         return [], until, {name: Failure("CrashLoopBackOff", text, until)}
     else:
         backoff = CrashBackoff(min(held.delay * 2, CRASH_BACKOFF_LAST), now)
     return [StartContainer(name, restart_count(newest) + 1, backoff)], math.inf, {}
-
-
-def _duration(value: float) -> str:
-    """In Go's format: 10s, 1m20s, 5m0s."""
-    minutes, rest = divmod(int(value), 60)
-    return f"{minutes}m{rest}s" if minutes else f"{rest}s"
 
 
 def _prune(observed: Observed) -> list[Action]:

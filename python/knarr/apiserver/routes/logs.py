@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from knarr.apiserver.http import Request, Route, StreamedResponse, User
-from knarr.errors import StatusError, quote
+from knarr.errors import StatusError
+from knarr.kits.gofmt import quoted
 from knarr.kits.log_query import SEARCH_PATH, LogQuery
 
 if TYPE_CHECKING:
@@ -36,8 +37,8 @@ def _authorize(server: ApiServer, user: User, query: LogQuery) -> None:
     server.local.request("get", "", "v1", "namespaces", name="default")
     if server.authorize(user, attributes)[0]:
         return
-    scope = f"in the namespace {quote(query.namespace)}" if query.namespace else "at the cluster scope"
-    why = f'User {quote(user.name)} cannot get resource "{resource}/log" in API group "" {scope}'
+    scope = f"in the namespace {quoted(query.namespace)}" if query.namespace else "at the cluster scope"
+    why = f'User {quoted(user.name)} cannot get resource "{resource}/log" in API group "" {scope}'
     raise StatusError.forbidden("", resource, name, why)
 
 

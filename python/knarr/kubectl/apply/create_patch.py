@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr.kubectl.apply.patch_schema import Rule, Schema, UnknownField
 from knarr.kubectl.errors import CommandError
+from knarr.values import merged
 
 Object = dict[str, Any]
 
@@ -218,7 +219,7 @@ def merge(old: Object, new: Object) -> Object:
 
 def merge_apply(applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object."""
-    return _merged(_nulls(merge(applied, wanted)), _without_nulls(merge(live, wanted)))
+    return dict(merged(_nulls(merge(applied, wanted)), _without_nulls(merge(live, wanted))))
 
 
 def _nulls(patch: Object) -> Object:
@@ -237,14 +238,6 @@ def _without_nulls(patch: Object) -> Object:
         elif value is not None:
             kept[name] = value
     return kept
-
-
-def _merged(old: Object, new: Object) -> Object:
-    both = dict(old)
-    for name, value in new.items():
-        have = both.get(name)
-        both[name] = _merged(have, value) if isinstance(have, dict) and isinstance(value, dict) else value
-    return both
 
 
 def same(left: Any, right: Any) -> bool:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from knarr.client.drain import Options, is_overdue, judge, remove
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.drain.evictions import daemon_set_of, is_overdue, remove, verdict
 from knarr.kubectl.drain.nodes import mark, nodes, say
 from knarr.kubectl.errors import CommandError, Several
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -51,7 +51,12 @@ def _empty(session: Session, node: str, flags: Flags) -> list[Exception]:
         for pod in pods:
             session.say(f"evicting pod {_name(pod)} (dry run)")
         return []
-    failures: list[Exception] = list(remove(session, pods, flags))
+
+    async def removed() -> list[Exception]:
+        errors = remove(session.http, pods, _options(flags), session.say, session.warn)
+        return [CommandError(each) async for each in errors]
+
+    failures = session.finish(removed())
     if failures:
         pending, _, _ = _choose(session, node, flags)
         if pending:
@@ -64,17 +69,30 @@ def _choose(session: Session, node: str, flags: Flags) -> tuple[list[Object], li
     """The pods to remove, the warnings, and the errors. Raises ApiError."""
     query = {"fieldSelector": f"spec.nodeName={node}", "labelSelector": flags.pod_selector}
     lists = pages(session, Place(session.kind("pods")), flags, **query)
-    check = daemon_set_of(session)
+    options = _options(flags)
     chosen = []
     warnings: dict[str, list[str]] = {}
     errors: dict[str, list[str]] = {}
-    for pod in (pod for page in lists for pod in page["items"] or [] if not is_overdue(pod, flags)):
-        found = verdict(pod, flags, check)
+    for pod in (pod for page in lists for pod in page["items"] or [] if not is_overdue(pod, options)):
+        found = session.finish(judge(session.http, pod, options))
         chosen += [pod] if found.remove else []
         for said, messages in ((found.warning, warnings), (found.error, errors)):
             if said:
                 messages.setdefault(said, []).append(_name(pod))
     return chosen, _listed(warnings), _listed(errors)
+
+
+def _options(flags: Flags) -> Options:
+    return Options(
+        force=flags.force,
+        ignore_daemonsets=flags.ignore_daemonsets,
+        delete_emptydir_data=flags.delete_emptydir_data,
+        disable_eviction=flags.disable_eviction,
+        grace_period=flags.grace_period if flags.grace_period >= 0 else None,
+        timeout=flags.timeout,
+        skip_wait_for_delete_timeout=flags.skip_wait_for_delete_timeout,
+        dry_run=dry_run(flags) == "server",
+    )
 
 
 def _listed(messages: dict[str, list[str]]) -> list[str]:

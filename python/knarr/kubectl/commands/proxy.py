@@ -14,8 +14,8 @@ from knarr.kubectl.session import Session
 def _proxy(session: Session, line: Line) -> None:
     import asyncio
 
+    from knarr.client.tunnel import Tunnel
     from knarr.kubectl.proxy.server import Filter, Server, patterns, run
-    from knarr.kubectl.proxy.upstream import Upstream
 
     flags = line.flags
     if flags.unix_socket and flags.is_given("port"):
@@ -37,7 +37,7 @@ def _proxy(session: Session, line: Line) -> None:
         sys.stdout.flush()
 
     async def serve() -> None:
-        upstream = Upstream(session.connection)
+        upstream = Tunnel(session.connection)
         server = Server(
             upstream,
             None if flags.disable_filter else accepted,

@@ -9,8 +9,9 @@ from knarr.kits.gofmt import plain
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, parsed, selector, written
+from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, parsed, written
 from knarr.kubectl.session import Object
+from knarr.values import selector_text
 
 _SERVICE_LABEL = "kubernetes.io/service-name"
 _ENDPOINTS_SHOWN = 3
@@ -270,7 +271,9 @@ def network_policy(subject: Subject, text: Text) -> None:
     text.field("Created on", f"{parsed(subject.meta['creationTimestamp']):%Y-%m-%d %H:%M:%S %z %Z}")
     _labels(subject, text)
     inside = text.section("Spec")
-    chosen = selector(spec.get("podSelector")) or "<none> (Allowing the specific traffic to all pods in this namespace)"
+    chosen = (
+        selector_text(spec.get("podSelector")) or "<none> (Allowing the specific traffic to all pods in this namespace)"
+    )
     inside.row(f"PodSelector:     {chosen}")
     types = spec.get("policyTypes") or []
     for way, peers, about in (("ingress", "from", "source"), ("egress", "to", "destination")):
@@ -305,7 +308,7 @@ def _rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str
 def _peer(text: Text, peer: Object) -> None:
     for title, field in (("NamespaceSelector", "namespaceSelector"), ("PodSelector", "podSelector")):
         if field in peer:
-            text.row(f"{title}: {selector(peer[field]) or '<none>'}")
+            text.row(f"{title}: {selector_text(peer[field]) or '<none>'}")
     if "ipBlock" in peer:
         inside = text.section("IPBlock")
         inside.row(f"CIDR: {peer['ipBlock']['cidr']}")

@@ -9,10 +9,11 @@ from knarr.kubectl.describe.containers import containers, resources, seccomp
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, write_events
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, pairs, selector, written
+from knarr.kubectl.describe.values import age, annotation_lines, pairs, written
 from knarr.kubectl.describe.volumes import volumes
 from knarr.kubectl.session import Object, Session
 from knarr.pods import qos_class
+from knarr.values import selector_text
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
@@ -140,7 +141,7 @@ def _spread(text: Text, spec: Object) -> None:
     for each in found:
         line = f"{each['topologyKey']}:{each['whenUnsatisfiable']} when max skew {each['maxSkew']} is exceeded"
         if "labelSelector" in each:
-            line += f" for selector {selector(each['labelSelector']) or '<none>'}"
+            line += f" for selector {selector_text(each['labelSelector']) or '<none>'}"
         lines.append(line)
     if lines:
         text.field("Topology Spread Constraints", *lines)

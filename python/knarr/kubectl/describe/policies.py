@@ -10,8 +10,9 @@ from knarr.kubectl.describe.network import conditions
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, selector
+from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs
 from knarr.kubectl.session import Object
+from knarr.values import selector_text
 
 _SCOPES = {
     "Terminating": "Matches all pods that have an active deadline. These pods have a limited lifespan on a node before "
@@ -123,7 +124,7 @@ def disruption_budget(subject: Subject, text: Text) -> None:
         text.field("Min available", spec["minAvailable"])
     elif "maxUnavailable" in spec:
         text.field("Max unavailable", spec["maxUnavailable"])
-    text.field("Selector", selector(spec["selector"]) or "<none>" if "selector" in spec else "<unset>")
+    text.field("Selector", selector_text(spec["selector"]) or "<none>" if "selector" in spec else "<unset>")
     text.row("Status:")
     inside = text.inside(4)
     inside.field("Allowed disruptions", status.get("disruptionsAllowed", 0))

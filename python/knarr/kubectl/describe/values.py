@@ -100,23 +100,5 @@ def shortened(text: str, width: int = _ANNOTATION_WIDTH) -> str:
     return text[:width] + "..." if len(text) > width else text
 
 
-def selector(found: Mapping[str, Any] | None) -> str:
-    """A LabelSelector as one writes it for -l: `a=b,c in (d,e),!f`. "" selects everything."""
-    found = found or {}
-    terms = [(key, f"{key}={value}") for key, value in (found.get("matchLabels") or {}).items()]
-    terms += [(term["key"], _term(term)) for term in found.get("matchExpressions") or []]
-    return ",".join(text for _, text in sorted(terms, key=lambda term: term[0]))
-
-
-def _term(term: Mapping[str, Any]) -> str:
-    key, values = term["key"], ",".join(sorted(term.get("values") or []))
-    match term["operator"]:
-        case "Exists":
-            return f"{key}"
-        case "DoesNotExist":
-            return f"!{key}"
-    return f"{key} {term['operator'].lower()} ({values})"
-
-
 def commas(values: Sequence[Any] | None, between: str = ", ") -> str:
     return between.join(map(str, values or ()))

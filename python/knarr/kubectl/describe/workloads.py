@@ -16,12 +16,12 @@ from knarr.kubectl.describe.values import (
     joined,
     pairs,
     parsed,
-    selector,
     titled,
     written,
 )
 from knarr.kubectl.describe.volumes import storage_class
 from knarr.kubectl.session import Object
+from knarr.values import selector_text
 
 _HASH = "pod-template-hash"
 _INDEXES_WIDTH = 50
@@ -58,7 +58,7 @@ def replication_controller(subject: Subject, text: Text) -> None:
 
 @describes("apps", "ReplicaSet")
 def replica_set(subject: Subject, text: Text) -> None:
-    spec, chosen = subject.spec, selector(subject.spec["selector"])
+    spec, chosen = subject.spec, selector_text(subject.spec["selector"])
     _names(subject, text)
     text.field("Selector", chosen or "<none>")
     _labels(subject, text)
@@ -78,7 +78,7 @@ def deployment(subject: Subject, text: Text) -> None:
     _names(subject, text)
     text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
     _labels(subject, text)
-    text.field("Selector", selector(spec["selector"]))
+    text.field("Selector", selector_text(spec["selector"]))
     numbers = [f"{spec.get('replicas', 0)} desired", f"{status.get('updatedReplicas', 0)} updated"]
     numbers += [f"{status.get('replicas', 0)} total", f"{status.get('availableReplicas', 0)} available"]
     text.field("Replicas", " | ".join([*numbers, f"{status.get('unavailableReplicas', 0)} unavailable"]))
@@ -100,7 +100,7 @@ def deployment(subject: Subject, text: Text) -> None:
 def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
     """The one with the Deployment's current pod template, if there is one, and the others. Oldest first."""
     try:
-        found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector(subject.spec["selector"]))
+        found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector_text(subject.spec["selector"]))
     except ApiError:
         return [], []
     own = [each for each in found if (controller(each["metadata"]) or {}).get("uid") == subject.meta["uid"]]
@@ -131,7 +131,7 @@ def _replicas(part: Object | None) -> int:
 
 @describes("apps", "StatefulSet")
 def stateful_set(subject: Subject, text: Text) -> None:
-    spec, chosen = subject.spec, selector(subject.spec["selector"])
+    spec, chosen = subject.spec, selector_text(subject.spec["selector"])
     _names(subject, text)
     text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
     text.field("Selector", chosen)
@@ -167,7 +167,7 @@ def _claims(text: Text, templates: list[Object]) -> None:
 
 @describes("apps", "DaemonSet")
 def daemon_set(subject: Subject, text: Text) -> None:
-    spec, status, chosen = subject.spec, subject.status, selector(subject.spec["selector"])
+    spec, status, chosen = subject.spec, subject.status, selector_text(subject.spec["selector"])
     _names(subject, text)
     text.field("Selector", chosen)
     text.field("Node-Selector", joined(spec["template"]["spec"].get("nodeSelector")))
@@ -185,7 +185,7 @@ def daemon_set(subject: Subject, text: Text) -> None:
 def job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
     _names(subject, text)
-    text.field("Selector", selector(spec.get("selector")))
+    text.field("Selector", selector_text(spec.get("selector")))
     _labels(subject, text)
     controlled(text, subject.meta)
     _given(text, spec, {"Parallelism": "parallelism"})
@@ -234,7 +234,7 @@ def cron_job(subject: Subject, text: Text) -> None:
     text.field("Failed Job History Limit", spec.get("failedJobsHistoryLimit", "<unset>"))
     text.field("Starting Deadline Seconds", _seconds(spec.get("startingDeadlineSeconds")))
     made = spec["jobTemplate"]["spec"]
-    text.field("Selector", selector(made["selector"]) if made.get("selector") else "<unset>")
+    text.field("Selector", selector_text(made["selector"]) if made.get("selector") else "<unset>")
     text.field("Parallelism", made.get("parallelism", "<unset>"))
     text.field("Completions", made.get("completions", "<unset>"))
     if "activeDeadlineSeconds" in made:

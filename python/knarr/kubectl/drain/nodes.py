@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from knarr.client.drain import cordon
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
@@ -50,8 +51,7 @@ def mark(session: Session, found: list[Item], *, unschedulable: bool) -> None:
             continue
         try:
             if how != "client":
-                patch = {"spec": {"unschedulable": unschedulable or None}}
-                session.patch(place.path(), "strategic", patch, {"dryRun": "All"} if how == "server" else {})
+                session.finish(cordon(session.http, place.name, unschedulable=unschedulable, dry_run=how == "server"))
         except ApiError as error:
             session.warn(f'error: unable to {verb} node "{place.name}": {error.message}')
             continue

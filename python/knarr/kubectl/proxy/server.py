@@ -25,15 +25,13 @@ from posixpath import normpath
 from typing import Final
 from urllib.parse import quote, unquote
 
+from knarr.client.tunnel import Head, Tunnel, read_head
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.proxy.upstream import Upstream
 
 Patterns = tuple[re.Pattern[str], ...]
 
 _HEAD_BYTES_MAX: Final = 1 << 20  # as much as Go's server reads
 _CHUNK_BYTES: Final = 1 << 16
-#: Headers that concern one connection only, and those that are written anew.
-_DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,42 +61,12 @@ def _matches(patterns: Patterns, text: str) -> bool:
     return any(pattern.search(text) for pattern in patterns)
 
 
-@dataclass(frozen=True, slots=True)
-class Head:
-    """The first lines of a request or a response. first: three words: method, target, version; or version, code,
-    reason."""
-
-    first: tuple[str, str, str]
-    headers: tuple[tuple[str, str], ...]
-
-    def get(self, name: str) -> str:
-        return next((value for key, value in self.headers if key.lower() == name), "")
-
-    def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
-        """The text. These headers replace others with the same name, and those that concern one connection."""
-        own = list(headers)
-        dropped = _DROPPED | {name.lower() for name, _ in own}
-        kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
-        lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
-        return "\r\n".join([*lines, "", ""]).encode("latin-1")
-
-
-async def _read_head(reader: asyncio.StreamReader) -> Head:
-    """Raises ValueError for what is not HTTP, and IncompleteReadError at the end of the connection."""
-    lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
-    first = [*lines[0].split(" ", 2), ""]  # a response may lack the reason
-    pairs = [line.partition(":") for line in lines[1:] if line]
-    if len(first) < 3 or not all(name and colon and name == name.strip() for name, colon, _ in pairs):
-        raise ValueError("not HTTP")
-    return Head((first[0], first[1], first[2]), tuple((name, value.strip()) for name, _, value in pairs))
-
-
 class Server:
     """api_prefix, static_prefix: begin and end with a slash. filter: None accepts everything."""
 
     def __init__(
         self,
-        upstream: Upstream,
+        upstream: Tunnel,
         filter: Filter | None,
         *,
         api_prefix: str,
@@ -115,7 +83,7 @@ class Server:
         # the client has gone, or this server stops; asyncio would log both
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             try:
-                await self._answer(await _read_head(reader), reader, writer)
+                await self._answer(await read_head(reader), reader, writer)
             except (ValueError, asyncio.LimitOverrunError):
                 _say(writer, HTTPStatus.BAD_REQUEST)
             await writer.drain()
@@ -143,7 +111,7 @@ class Server:
         target = quote(self._server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
         try:
             await self._forward(Head((method, target, "HTTP/1.1"), head.headers), reader, writer)
-        except (OSError, EOFError, ValueError, CommandError) as error:
+        except (OSError, EOFError, ValueError) as error:
             _say(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
 
     async def _forward(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -158,10 +126,10 @@ class Server:
             to_server.write(head.with_headers(own))
             sending = asyncio.create_task(_send_body(head, reader, to_server))
             tasks.append(sending)
-            answer = await _read_head(from_server)
+            answer = await read_head(from_server)
             while answer.first[1] == "100":
                 writer.write(answer.with_headers(()))
-                answer = await _read_head(from_server)
+                answer = await read_head(from_server)
             switched = answer.first[1] == "101"
             writer.write(answer.with_headers([("Connection", "Upgrade" if switched else "close")]))
 

@@ -19,17 +19,17 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final, TextIO
 
 from knarr.client.errors import ApiError
+from knarr.client.remote import STDERR, STDOUT, CommandFailed, open_session
 from knarr.client.wire import each, finish
 from knarr.client.workloads import container_named, default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.session import Place, Session
-from knarr.sdk.streams import STDERR, STDOUT, CommandFailed, open_session
 
 if TYPE_CHECKING:
     from types import FrameType
 
-    from knarr.sdk.streams import Session as Remote
+    from knarr.client.remote import Session as Remote
 
 STDIN: Final = Flag("stdin", "Pass standard input to the container.", default=False, short="i")
 TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the container.", default=False, short="t")

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Resource
-from knarr.client.workloads import written
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Place, Session
+from knarr.values import selector_text
 
 CAUSE: Final = "kubernetes.io/change-cause"
 REVISION: Final = "deployment.kubernetes.io/revision"
@@ -146,7 +146,7 @@ class Revision(NamedTuple):
 def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
     """From the oldest to the newest. Raises ApiError."""
     resource = _REPLICA_SETS if item["kind"] == "Deployment" else _REVISIONS
-    query = {"labelSelector": written(item["spec"]["selector"])}
+    query = {"labelSelector": selector_text(item["spec"]["selector"])}
     found = session.get(resource.path(place.namespace), query).get("items") or []
     typed = {"kind": resource.kind, "apiVersion": resource.api_version}
     owned = [typed | each for each in found if _is_controlled(each, item["metadata"]["uid"])]

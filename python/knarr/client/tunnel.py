@@ -1,8 +1,5 @@
-"""Plain connections to the API server, for `proxy`, which passes requests on as they are.
-
-All other commands use knarr.client, which speaks HTTP itself. This only opens a connection, and knows the headers that
-prove who the user is.
-"""
+"""Byte streams to the API server, for the two things that `HttpClient` hides: `proxy` passes any headers and upgrades
+on unchanged, and `join` reads the header Date."""
 
 from __future__ import annotations
 
@@ -12,16 +9,19 @@ import os
 import ssl
 import subprocess
 from base64 import b64encode
+from collections.abc import Iterable
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from knarr.client.kubeconfig import Connection
-from knarr.kubectl.errors import CommandError
+from knarr.client.kubeconfig import ConfigError, Connection
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
+#: Headers that concern one connection only, and those that are written anew.
+_DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
 class _Login(NamedTuple):
@@ -32,11 +32,42 @@ class _Login(NamedTuple):
     expires: datetime | None
 
 
-class Upstream:
+@dataclass(frozen=True, slots=True)
+class Head:
+    """The first lines of a request or a response. first: three words: method, target, version; or version, code,
+    reason."""
+
+    first: tuple[str, str, str]
+    headers: tuple[tuple[str, str], ...]
+
+    def get(self, name: str) -> str:
+        return next((value for key, value in self.headers if key.lower() == name), "")
+
+    def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
+        """The text. These headers replace others with the same name, and those that concern one connection."""
+        own = list(headers)
+        dropped = _DROPPED | {name.lower() for name, _ in own}
+        kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
+        lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
+        return "\r\n".join([*lines, "", ""]).encode("latin-1")
+
+
+async def read_head(reader: asyncio.StreamReader) -> Head:
+    """Raises ValueError for what is not HTTP, and IncompleteReadError at the end of the connection."""
+    lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
+    first = [*lines[0].split(" ", 2), ""]  # a response may lack the reason
+    pairs = [line.partition(":") for line in lines[1:] if line]
+    if len(first) < 3 or not all(name and colon and name == name.strip() for name, colon, _ in pairs):
+        raise ValueError("not HTTP")
+    return Head((first[0], first[1], first[2]), tuple((name, value.strip()) for name, _, value in pairs))
+
+
+class Tunnel:
     def __init__(self, connection: Connection) -> None:
-        """Raises CommandError for a server that can only be reached through a proxy."""
+        """Raises ConfigError for a server that can only be reached through a proxy."""
         if connection.proxy:
-            raise CommandError(f"the server is behind {connection.proxy}, and this command connects only directly")
+            proxy = connection.proxy.rpartition("@")[2]
+            raise ConfigError(f"the server is behind the proxy {proxy}, and this command connects only directly")
         self._connection = connection
         self._server = urlsplit(connection.servers[0])
         self._login: _Login | None = None
@@ -52,7 +83,7 @@ class Upstream:
         return self._server.path.rstrip("/")
 
     async def open(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, list[tuple[str, str]]]:
-        """A connection, and the headers that identify the user. Raises OSError and CommandError."""
+        """A connection, and the headers that identify the user. Raises OSError and ConfigError."""
         async with self._turn:
             login = await asyncio.to_thread(self._log_in)
         secure = self._server.scheme != "http"
@@ -92,6 +123,22 @@ class Upstream:
         return context
 
 
+async def server_time(connection: Connection, timeout_seconds: float) -> datetime | None:
+    """The time on the server's clock, if its responses state it. Raises OSError, EOFError, ValueError."""
+    from email.utils import parsedate_to_datetime
+
+    tunnel = Tunnel(connection)
+    async with asyncio.timeout(timeout_seconds):
+        reader, writer, identity = await tunnel.open()
+        try:
+            request = Head(("GET", f"{tunnel.path}/livez", "HTTP/1.1"), tuple(identity))
+            writer.write(request.with_headers([("Host", tunnel.host)]))
+            date = (await read_head(reader)).get("date")
+        finally:
+            writer.transport.abort()
+    return parsedate_to_datetime(date) if date else None
+
+
 def _ask(plugin: dict[str, Any]) -> _Login:
     """Run a credential plugin. Source: client-go `plugin/pkg/client/auth/exec`."""
     command = [plugin["command"], *plugin["arguments"]]
@@ -102,7 +149,7 @@ def _ask(plugin: dict[str, Any]) -> _Login:
         status = json.loads(answer.stdout)["status"]
     except (OSError, subprocess.CalledProcessError, ValueError, KeyError) as error:
         hint = f"\n{plugin['install_hint'].strip()}" if plugin["install_hint"] else ""
-        raise CommandError(f"the credential plugin {plugin['command']} failed: {error}{hint}") from None
+        raise ConfigError(f"the credential plugin {plugin['command']} failed: {error}{hint}") from None
     pair = [status.get("clientCertificateData"), status.get("clientKeyData")]
     expires = status.get("expirationTimestamp")
     return _Login(

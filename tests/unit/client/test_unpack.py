@@ -1,4 +1,4 @@
-"""Goal: `Client.cp` from a pod writes the files, and nothing outside the destination. Method: crafted archives."""
+"""Goal: cp from a pod writes the files, and nothing outside the destination. Method: crafted archives."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from knarr.sdk.unpack import UnsafeArchiveError, unpack
+from knarr.client.unpack import Skip, UnsafeArchiveError, unpack
 
 Entry = tuple[str, bytes, str]
 
 
-def unpack_entries(entries: list[Entry], target: Path) -> None:
+def unpack_entries(entries: list[Entry], target: Path, skip: Skip | None = None) -> None:
     """An entry is a name, a type, and the content or the target of a link."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w") as archive:
@@ -24,7 +24,7 @@ def unpack_entries(entries: list[Entry], target: Path) -> None:
             archive.addfile(member, io.BytesIO(text.encode()))
     packed.seek(0)
     with tarfile.open(fileobj=packed) as archive:
-        unpack(archive, target)
+        unpack(archive, "d", target, skip)
 
 
 def test_files_and_links_arrive_under_the_new_name(tmp_path: Path) -> None:
@@ -58,3 +58,18 @@ def test_an_entry_that_leaves_the_destination_is_rejected(tmp_path: Path, entrie
 def test_a_file_replaces_a_link_instead_of_following_it(tmp_path: Path) -> None:
     unpack_entries([("d/f", SYMTYPE, "../other"), ("d/f", REGTYPE, "x")], tmp_path / "new")
     assert (tmp_path / "new/f").read_text() == "x" and not (tmp_path / "other").exists()
+
+
+def test_the_command_line_skips_links_and_unsafe_entries(tmp_path: Path) -> None:
+    entries = [
+        ("d/f", REGTYPE, "x"),
+        ("d/hard", LNKTYPE, "d/f"),
+        ("d/soft", SYMTYPE, "f"),
+        ("d/../other", REGTYPE, "x"),
+        ("d/stolen", LNKTYPE, "d/../other"),
+    ]
+    skipped = []
+    unpack_entries(entries, tmp_path / "new", lambda member, path: skipped.append(path))
+    assert skipped == [str(tmp_path / name) for name in ("new/soft", "other", "new/stolen")]
+    assert {path.name: path.read_text() for path in tmp_path.rglob("*") if path.is_file()} == {"f": "x", "hard": "x"}
+    assert not (tmp_path / "new/f").stat().st_mode & 0o7111

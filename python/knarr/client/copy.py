@@ -1,0 +1,183 @@
+"""Copies files to and from a container, whose own tar packs and unpacks them. Everything here blocks.
+
+Source: kubectl `pkg/cmd/cp`.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import shlex
+import tarfile
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Final, cast
+
+from knarr.client.errors import ApiError
+from knarr.client.remote import STDOUT, CommandFailed, Session
+from knarr.client.unpack import Skip, unpack
+from knarr.client.wire import finish
+
+_BLOCK_BYTES: Final = 32 << 10
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """start(command, with standard input): runs a command there, with a blocking wire. output(channel, data): gets
+    what tar prints."""
+
+    start: Callable[[Sequence[str], bool], Session]
+    output: Callable[[int, bytes], None]
+
+
+def _messages(session: Session) -> Iterator[tuple[int, bytes]]:
+    while (message := finish(session.read())) is not None:
+        yield message
+
+
+# ---- to a container ----
+
+
+def is_directory(container: Container, path: str) -> bool:
+    """Any failure means no: the copy itself will report it."""
+    try:
+        session = container.start(["test", "-d", path], False)
+        for _ in _messages(session):
+            pass
+    except ApiError:
+        return False
+    return session.exit_code == 0
+
+
+def upload(container: Container, source: Path, path: str, *, preserve: bool = True) -> Session:
+    """Write `source` as `path`. preserve: owners and permissions. Returns tar's ended session. Raises OSError,
+    ApiError."""
+    path = posixpath.normpath(path)
+    options = [] if preserve else ["--no-same-permissions", "--no-same-owner"]
+    session = container.start(["tar", *options, "-xmf", "-", "-C", posixpath.dirname(path) or "."], True)
+    packer = _Packer(session, source, posixpath.basename(path))
+    packer.start()
+    for message in _messages(session):
+        container.output(*message)
+    packer.join()
+    if packer.error is not None:
+        raise packer.error
+    return session
+
+
+class _Packer(threading.Thread):
+    """Sends an archive to a command, while another thread reads what it prints."""
+
+    def __init__(self, session: Session, source: Path, name: str) -> None:
+        super().__init__(daemon=True)
+        self._session, self._source, self._name_inside = session, source, name
+        self.error: OSError | None = None
+
+    def write(self, data: bytes) -> int:
+        finish(self._session.write(data))
+        return len(data)
+
+    def run(self) -> None:
+        stream = cast(IO[bytes], self)
+        try:
+            try:
+                with tarfile.open(None, "w|", stream, _BLOCK_BYTES, format=tarfile.GNU_FORMAT) as archive:
+                    for path, name in _files(self._source, self._name_inside):
+                        archive.add(path, name, recursive=False)
+            except OSError as error:
+                self.error = error
+            finish(self._session.close_stdin())
+        except ApiError:
+            return  # the command has ended early; its exit code says why
+
+
+def _files(path: Path, name: str) -> Iterator[tuple[Path, str]]:
+    """Everything below a path, with its name in the archive. Only an empty directory gets an entry, so that existing
+    ones keep their permissions."""
+    inside = sorted(path.iterdir()) if path.is_dir() and not path.is_symlink() else []
+    if not inside:
+        yield path, name
+    for each in inside:
+        yield from _files(each, f"{name}/{each.name}")
+
+
+# ---- from a container ----
+
+
+def download(
+    container: Container,
+    path: str,
+    target: Path,
+    *,
+    skip: Skip | None = None,
+    retries: int = 0,
+    report: Callable[[str], None] = lambda _: None,
+) -> Session:
+    """Write `path` as `target`; see `unpack` for `skip`. retries: how often to continue after a failure, or -1 for
+    always; `report` is told of each. Returns tar's ended session. Raises OSError, ApiError."""
+    archive = _Archive(container, path, retries, report)
+    try:
+        with tarfile.open(fileobj=cast(IO[bytes], archive), mode="r|", bufsize=_BLOCK_BYTES) as opened:
+            unpack(opened, packed_name(path), target, skip)
+    except tarfile.ReadError:
+        if not archive.finish().exit_code:
+            raise OSError("unexpected EOF") from None
+    return archive.finish()
+
+
+def packed_name(path: str) -> str:
+    """The name that tar gives to a path: without a leading `/`, and without everything up to the last `..`."""
+    steps = path.lstrip("/\\").split("/")
+    while ".." in steps:
+        steps = steps[steps.index("..") + 1 :]
+    return "/".join(step for step in steps if step not in ("", "."))
+
+
+class _Archive:
+    """What tar writes in the container, as a file. After a failure, it continues at the same byte."""
+
+    def __init__(self, container: Container, path: str, retries_max: int, report: Callable[[str], None]) -> None:
+        self._container, self._path, self._retries_max, self._report = container, path, retries_max, report
+        self._retries = 0
+        self._bytes = 0
+        self._begin(0)
+
+    def _begin(self, first: int) -> None:
+        command = ["tar", "cf", "-", self._path]
+        if self._retries_max:
+            command = ["sh", "-c", f"{shlex.join(command)} | tail -c+{first}"]
+        self._session = self._container.start(command, False)
+        self._messages = _messages(self._session)
+
+    def read(self, size: int) -> bytes:
+        """The next bytes, however many there are."""
+        while True:
+            lost: ApiError | None = None
+            try:
+                for channel, data in self._messages:
+                    if channel == STDOUT:
+                        self._bytes += len(data)
+                        return data
+                    self._container.output(channel, data)
+            except CommandFailed:
+                raise
+            except ApiError as error:
+                lost = error
+            if self._session.exit_code:
+                return b""
+            if 0 <= self._retries_max <= self._retries:
+                self._report(f"Dropping out copy after {self._retries} retries")
+                if lost is not None:
+                    raise lost
+                return b""
+            self._retries += 1
+            self._report(f"Resuming copy at {self._bytes} bytes, retry {self._retries}/{self._retries_max}")
+            self._begin(self._bytes + 1)
+
+    def finish(self) -> Session:
+        """Wait for tar to end. What it prints after the archive matters only if it has failed."""
+        rest = [message for message in self._messages if message[0] != STDOUT]
+        for message in rest if self._session.exit_code else ():
+            self._container.output(*message)
+        return self._session

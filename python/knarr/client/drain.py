@@ -1,0 +1,218 @@
+"""Which pods a drain removes from a node, and how.
+
+Source: kubectl `pkg/drain/filters.go` and `drain.go`.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Final, NamedTuple
+
+from knarr.client.errors import ApiError, NotFound, TooManyRequests
+from knarr.client.http import PATCH_TYPES, HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import PODS
+from knarr.kits.gofmt import duration
+
+DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
+
+_MIRROR: Final = "kubernetes.io/config.mirror"
+_POLL_SECONDS: Final = 1.0
+_RETRY_SECONDS: Final = 5.0
+
+Print = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The flags of `kubectl drain`. grace_period None: the pod's own. timeout 0: no limit. dry_run: on the server."""
+
+    force: bool = False
+    ignore_daemonsets: bool = False
+    delete_emptydir_data: bool = False
+    disable_eviction: bool = False
+    grace_period: int | None = None
+    timeout: float = 0.0
+    skip_wait_for_delete_timeout: int = 0
+    dry_run: bool = False
+
+
+class Verdict(NamedTuple):
+    """Whether to remove a pod. warning, error: what the user must know, or "". An error keeps the node from being
+    drained."""
+
+    remove: bool = True
+    warning: str = ""
+    error: str = ""
+
+
+async def judge(http: HttpClient, pod: Object, options: Options) -> Verdict:
+    """The verdict, after a look at the pod's DaemonSet."""
+    if name := _daemon_set(pod):
+        try:
+            await http.get(DAEMON_SETS, name, pod["metadata"]["namespace"])
+        except ApiError as error:
+            return verdict(pod, options, error)
+    return verdict(pod, options)
+
+
+def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) -> Verdict:
+    """owner_error: why the pod's DaemonSet cannot be read."""
+    # A DaemonSet ignores that a node is unschedulable: it would create the pod again.
+    if _daemon_set(pod) and not (isinstance(owner_error, NotFound) and options.force):
+        if owner_error is not None:
+            return Verdict(remove=False, error=owner_error.message)
+        if options.ignore_daemonsets:
+            return Verdict(remove=False, warning="ignoring DaemonSet-managed Pods")
+        return Verdict(remove=False, error="DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
+    for check in (_static, _local_storage, _unmanaged):
+        found = check(pod, options)
+        if not found.remove:
+            break
+    return found
+
+
+def is_overdue(pod: Object, options: Options) -> bool:
+    """Whether a pod should have been gone for so long that nobody waits for it. Its node may be dead."""
+    deadline, seconds = pod["metadata"].get("deletionTimestamp"), options.skip_wait_for_delete_timeout
+    return bool(seconds > 0 and deadline and time.time() - datetime.fromisoformat(deadline).timestamp() > seconds)
+
+
+def _daemon_set(pod: Object) -> str:
+    """The name of the DaemonSet of a pod that has not ended, or ""."""
+    owner = _controller(pod)
+    if owner is None or (owner["apiVersion"], owner["kind"]) != ("apps/v1", "DaemonSet") or has_ended(pod):
+        return ""
+    return str(owner["name"])
+
+
+def _static(pod: Object, options: Options) -> Verdict:
+    """Only the node itself can stop a pod from its own files."""
+    return Verdict(remove=_MIRROR not in (pod["metadata"].get("annotations") or {}))
+
+
+def _local_storage(pod: Object, options: Options) -> Verdict:
+    local = any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
+    if not local or has_ended(pod):
+        return Verdict()
+    if options.delete_emptydir_data:
+        return Verdict(warning="deleting Pods with local storage")
+    return Verdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
+
+
+def _unmanaged(pod: Object, options: Options) -> Verdict:
+    """Nobody would make it anew on another node."""
+    if has_ended(pod) or _controller(pod) is not None:
+        return Verdict()
+    if options.force:
+        return Verdict(warning="deleting Pods that declare no controller")
+    return Verdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
+
+
+def _controller(pod: Object) -> Object | None:
+    return next((each for each in pod["metadata"].get("ownerReferences") or () if each.get("controller")), None)
+
+
+def has_ended(pod: Object) -> bool:
+    return pod["status"].get("phase") in ("Succeeded", "Failed")
+
+
+# ---- removing ----
+
+
+async def cordon(http: HttpClient, node: str, *, unschedulable: bool = True, dry_run: bool = False) -> None:
+    """Keep new pods away from a node, or allow them again."""
+    patch = {"spec": {"unschedulable": unschedulable or None}}
+    params = {"dryRun": "All"} if dry_run else None
+    await http.call("PATCH", f"/api/v1/nodes/{node}", params, patch, PATCH_TYPES["strategic"])
+
+
+async def evict(http: HttpClient, namespace: str, name: str, options: Options) -> None:
+    """Raises TooManyRequests while a PodDisruptionBudget does not allow it."""
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
+    await http.call("POST", PODS.path(namespace, name, "eviction"), None, eviction | {"deleteOptions": _body(options)})
+
+
+def remove(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
+    """Remove pods, and wait until they are gone. Yields the errors."""
+    return _delete(http, pods, options, say) if options.disable_eviction else _evict(http, pods, options, say, warn)
+
+
+async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
+    end = time.monotonic() + (options.timeout or math.inf)
+    attempts = [(0.0, pod) for pod in pods]  # with the time of the next one
+    leaving: list[Object] = []
+    while attempts or leaving:
+        due = [pod for when, pod in attempts if when <= time.monotonic()]
+        attempts = [(when, pod) for when, pod in attempts if pod not in due]
+        for pod in due:
+            namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
+            which = f'pods/"{name}" -n "{namespace}"'
+            say(f"evicting pod {namespace}/{name}{' (server dry run)' if options.dry_run else ''}")
+            if time.monotonic() >= end:
+                yield f"error when evicting {which}: global timeout reached: {duration(options.timeout)}"
+                continue
+            try:
+                await evict(http, namespace, name, options)
+            except NotFound:
+                continue
+            except TooManyRequests as error:
+                warn(f"error when evicting {which} (will retry after 5s): {error.message}")
+                attempts.append((time.monotonic() + _RETRY_SECONDS, pod))
+            except ApiError as error:
+                yield f"error when evicting {which}: {error.message}"
+            else:
+                leaving += [] if options.dry_run else [pod]
+        leaving = await _remaining(http, leaving, options, say, "evicted")
+        if leaving and time.monotonic() >= end:
+            for pod in leaving:
+                which = f'pod "{pod["metadata"]["name"]}" in namespace "{pod["metadata"]["namespace"]}"'
+                yield f"error when waiting for {which} to terminate: context deadline exceeded"
+            leaving = []
+        if attempts or leaving:
+            await http.wire.sleep(_POLL_SECONDS)
+
+
+async def _delete(http: HttpClient, pods: list[Object], options: Options, say: Print) -> AsyncIterator[str]:
+    end = time.monotonic() + (options.timeout or math.inf)
+    for pod in pods:
+        try:
+            path = PODS.path(pod["metadata"]["namespace"], pod["metadata"]["name"])
+            await http.call("DELETE", path, None, _body(options))
+        except NotFound:
+            continue
+        except ApiError as error:
+            yield error.message
+            return
+    while not options.dry_run and (pods := await _remaining(http, pods, options, say, "deleted")):
+        if time.monotonic() >= end:
+            yield "context deadline exceeded"
+            return
+        await http.wire.sleep(_POLL_SECONDS)
+
+
+async def _remaining(
+    http: HttpClient, pods: list[Object], options: Options, say: Print, operation: str
+) -> list[Object]:
+    """The pods that still exist. operation: what is said about the others."""
+    remaining = []
+    for pod in pods:
+        meta = pod["metadata"]
+        try:
+            current = await http.get(PODS, meta["name"], meta["namespace"])
+        except NotFound:
+            current = None
+        if current is None or current["metadata"]["uid"] != meta["uid"]:
+            say(f"pod/{meta['name']} {operation}")
+        elif not is_overdue(current, options):
+            remaining.append(pod)
+    return remaining
+
+
+def _body(options: Options) -> Object:
+    grace = {} if options.grace_period is None else {"gracePeriodSeconds": options.grace_period}
+    return grace | ({"dryRun": ["All"]} if options.dry_run else {})

@@ -1,0 +1,117 @@
+"""Forwards local ports to a pod, in threads, so that it works with and without an event loop.
+
+Each connection uses a WebSocket of its own, because servers of all versions support that.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, BadRequest
+from knarr.client.http import HttpClient
+from knarr.client.wire import finish
+
+_PROTOCOL: Final = "v4.channel.k8s.io"
+_DATA: Final = 0
+_PREAMBLE_BYTES: Final = 2  # both channels begin with the number of the port
+_READ_BYTES: Final = 32 << 10
+
+
+async def check_access(http: HttpClient, path: str) -> None:
+    """path: a pod's `portforward`. Raises ApiError if the pod is missing, or if the user may not connect to it."""
+    with suppress(BadRequest):  # the server asks for a WebSocket, so the user is allowed to open one
+        await http.request("GET", path)
+
+
+def listen(address: str, port: int) -> socket.socket:
+    """port 0: any free one. Raises OSError."""
+    return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
+
+
+class Forwarder:
+    """Carries the connections of a listener to a port of a pod. http: with a blocking wire. path: the pod's
+    `portforward`. The callbacks run in other threads; on_error gets the reason why a connection failed."""
+
+    def __init__(
+        self,
+        http: HttpClient,
+        path: str,
+        port: int,
+        listener: socket.socket,
+        on_connection: Callable[[], None] = lambda: None,
+        on_error: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        self._http, self._path, self._listener = http, f"{path}?ports={port}", listener
+        self._on_connection, self._on_error = on_connection, on_error
+        self._is_closed = False
+        self._acceptor = _thread(self._accept)
+
+    def close(self) -> None:
+        """Accept no more connections. Open ones continue to their end."""
+        self._is_closed = True
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._acceptor.join()
+        self._listener.close()
+
+    def _accept(self) -> None:
+        while not self._is_closed:
+            try:
+                connection, _ = self._listener.accept()
+            except ConnectionError:
+                continue  # only that client is affected
+            except OSError as error:
+                return None if self._is_closed else self._on_error(str(error))
+            self._on_connection()
+            _thread(self._carry, connection)
+
+    def _carry(self, connection: socket.socket) -> None:
+        with connection:
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            try:
+                channels = self._do(self._http.transport.socket, self._path, _PROTOCOL)
+            except ApiError as failure:
+                return self._on_error(str(failure))
+            sender = _thread(self._send, connection, channels)
+            error = self._receive(connection, channels)
+            with suppress(OSError):  # the client has reset the connection
+                connection.shutdown(socket.SHUT_RDWR)
+            self._do(channels.close)
+            sender.join()
+        if error:
+            self._on_error(error)
+
+    def _send(self, connection: socket.socket, channels: Any) -> None:
+        """When the client has finished sending, the pod may continue."""
+        try:
+            while data := connection.recv(_READ_BYTES):
+                self._do(channels.send, _DATA, data)
+        except (ApiError, OSError):
+            self._do(channels.close)
+
+    def _receive(self, connection: socket.socket, channels: Any) -> str:
+        """Returns the node's reason if it could not connect."""
+        begun = set[int]()
+        with suppress(ApiError, OSError):
+            while (message := self._do(channels.next)) is not None:
+                channel, data = message
+                if channel not in begun:
+                    begun.add(channel)
+                    data = data[_PREAMBLE_BYTES:]
+                if channel == _DATA:
+                    connection.sendall(data)
+                elif data:
+                    return str(data, errors="replace")
+        return ""
+
+    def _do(self, method: Callable[..., Any], *arguments: Any) -> Any:
+        return finish(self._http.wire.do(method, *arguments))
+
+
+def _thread(work: Callable[..., None], *arguments: Any) -> threading.Thread:
+    thread = threading.Thread(target=work, args=arguments, name="knarr-port-forward", daemon=True)
+    thread.start()
+    return thread

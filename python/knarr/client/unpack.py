@@ -1,0 +1,93 @@
+"""Unpacks an archive that a container made, and therefore trusts nothing in it.
+
+tarfile's extraction filters are missing before Python 3.11.4.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tarfile
+from collections.abc import Callable
+from pathlib import Path, PurePosixPath
+
+Skip = Callable[[tarfile.TarInfo, str], None]
+"""Is told of an entry that is left out, and of its local path."""
+
+
+class UnsafeArchiveError(OSError, tarfile.TarError):
+    """An entry that would lead out of the destination, or is a device or pipe."""
+
+
+def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: Skip | None = None) -> None:
+    """Write the entry `top` as `target`, and the others below it. Raises OSError.
+
+    With `skip` it works like kubectl: only contents are copied, and symbolic links and unsafe entries are left out.
+    Without it, links, times and the harmless permission bits are kept, and an unsafe entry is an error.
+    """
+    root = target.resolve()
+    for member in archive:
+        if skip is None:
+            _write_exactly(archive, member, top, root)
+            continue
+        steps = _steps(top, member.name)
+        if member.issym() or ".." in steps or (member.islnk() and ".." in _steps(top, member.linkname)):
+            skip(member, os.path.normpath(target.joinpath(*steps)))
+        else:
+            original = root.joinpath(*_steps(top, member.linkname)) if member.islnk() else None
+            _write(archive, member, root.joinpath(*steps), original)
+
+
+def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, original: Path | None) -> None:
+    """original: the earlier file that a hard link names."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if member.isdir():
+        path.mkdir(exist_ok=True)
+    elif original is not None:
+        shutil.copyfile(original, path)
+    else:
+        with path.open("wb") as file:
+            if (content := archive.extractfile(member)) is not None:
+                shutil.copyfileobj(content, file)
+
+
+def _write_exactly(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, root: Path) -> None:
+    path = _destination(root, top, member.name)
+    if member.isdir():
+        return _write(archive, member, path, None)
+    if not (member.isfile() or member.issym() or member.islnk()):
+        raise UnsafeArchiveError(f"{member.name} is not a file, directory or link")
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if member.issym():
+        # Normalized, because `..` after another link would not lead where it seems to.
+        link = os.path.normpath(member.linkname)
+        if os.path.isabs(link) or not Path(os.path.normpath(path.parent / link)).is_relative_to(root.parent):
+            raise UnsafeArchiveError(f"{member.name} links to {member.linkname}, outside {root.parent}")
+        path.unlink(missing_ok=True)
+        return path.symlink_to(link)
+    original = _destination(root, top, member.linkname) if member.islnk() else None
+    if original is not None and original.is_symlink():
+        raise UnsafeArchiveError(f"{member.name} is a hard link to the symbolic link {member.linkname}")
+    if path.is_symlink():
+        path.unlink()
+    path.touch(0o600)
+    path.chmod(member.mode & 0o755 | 0o600)
+    _write(archive, member, path, original)
+    os.utime(path, (member.mtime, member.mtime))
+
+
+def _steps(top: str, name: str) -> tuple[str, ...]:
+    """The parts of an entry's name below `top`."""
+    path = PurePosixPath(name.lstrip("/"))
+    if not path.is_relative_to(top):
+        raise UnsafeArchiveError("tar contents corrupted")
+    return path.relative_to(top).parts
+
+
+def _destination(root: Path, top: str, name: str) -> Path:
+    path = root
+    for step in _steps(top, name):
+        if step == ".." or path.is_symlink():
+            raise UnsafeArchiveError(f"{name} would be written through `..` or a symbolic link")
+        path /= step
+    return path
