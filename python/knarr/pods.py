@@ -8,6 +8,40 @@ same code.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any, Final
+
 from knarr._core import Placement, host_ports, pod_total, qos_class, selects
 
 __all__ = ["Placement", "host_ports", "pod_total", "qos_class", "selects"]
+
+_TOLERATED: Final = (
+    ("node.kubernetes.io/not-ready", "NoExecute"),
+    ("node.kubernetes.io/unreachable", "NoExecute"),
+    ("node.kubernetes.io/disk-pressure", "NoSchedule"),
+    ("node.kubernetes.io/memory-pressure", "NoSchedule"),
+    ("node.kubernetes.io/pid-pressure", "NoSchedule"),
+    ("node.kubernetes.io/unschedulable", "NoSchedule"),
+)
+_TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
+
+
+def daemon_spec(template: Mapping[str, Any], node: str = "") -> dict[str, Any]:
+    """The spec of a DaemonSet's pod: the template's, with the tolerations that all such pods have. node: the one that
+    it requires."""
+    spec: dict[str, Any] = template.get("spec") or {}
+    tolerations = list(spec.get("tolerations") or ())
+    for key, effect in (*_TOLERATED, *((_TOLERATED_ON_HOST_NETWORK,) if spec.get("hostNetwork") else ())):
+        ours = {"key": key, "operator": "Exists", "effect": effect}
+        place = next((at for at, one in enumerate(tolerations) if one.items() >= ours.items()), None)
+        if place is None:
+            tolerations.append(ours)
+        else:  # without a time limit
+            tolerations[place] = ours
+    spec = spec | {"tolerations": tolerations}
+    if node:
+        affinity = spec.get("affinity") or {}
+        only = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
+        required = {"requiredDuringSchedulingIgnoredDuringExecution": only}
+        spec["affinity"] = affinity | {"nodeAffinity": (affinity.get("nodeAffinity") or {}) | required}
+    return spec

@@ -52,8 +52,7 @@ class Snapshot:
         except ValueError as error:
             raise InputError(f"{configuration}: {error}") from None
         self._callers = [Caller(plugin) for plugin in plugins]
-        # What plugins are given; empty without plugins.
-        self._pods: dict[tuple[str, str], Any] = {}
+        self._pods: dict[tuple[str, str], Any] = {}  # for plugins; empty without them
         self._nodes: dict[str, Any] = {}
         self._priorities = Priorities()
         self._put(_objects(objects, typed=True))
@@ -119,7 +118,7 @@ class Snapshot:
             if item.get("kind", "Pod") == "Pod":
                 pods.append(item)
             elif is_workload(item):
-                its_owners, its_pods = expand(item)
+                its_owners, its_pods = expand(item, self._nodes.values())
                 owners += its_owners
                 pods += its_pods
             else:
@@ -198,9 +197,11 @@ class Snapshot:
         other._priorities = self._priorities
         added = _objects(add, typed=True)
         other._put([item for item in added if not is_workload(item)])
+        drain, remove = ([names] if isinstance(names, str) else list(names) for names in (drain, remove))
+        other._nodes = {name: node for name, node in other._nodes.items() if name not in remove}
         other._put(other._new_pods([item for item in added if is_workload(item)]))
         for names, gone in ((drain, False), (remove, True)):
-            for name in [names] if isinstance(names, str) else names:
+            for name in names:
                 if not other._core.drain(name, gone):
                     raise ValueError(f"there is no node {name!r}")
         return other.decide()
@@ -209,9 +210,9 @@ class Snapshot:
         self._priorities = self._priorities.with_classes(objects)
         found = [self._priorities.resolve(item) for item in objects]
         self._core.put(found)
+        self._nodes.update((_name_of(item)[1], item) for item in found if item.get("kind") == "Node")
         if self._callers:
             self._pods.update((_name_of(item), item) for item in found if item.get("kind") == "Pod")
-            self._nodes.update((_name_of(item)[1], item) for item in found if item.get("kind") == "Node")
 
 
 @cache

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from knarr.client.errors import InputError
+from knarr.pods import Placement, daemon_spec
 
 Object = dict[str, Any]
 
@@ -23,13 +24,11 @@ def is_workload(item: Mapping[str, Any]) -> bool:
     return item.get("kind") in _WORKLOADS.get(item.get("apiVersion", "").rpartition("/")[0], ())
 
 
-def expand(item: Object) -> tuple[list[Object], list[Object]]:
+def expand(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Object]]:
     """The owner by which the scheduler spreads a workload's pods, if any; and the pods that run at once, named NAME-0,
-    NAME-1 and so on. Raises InputError."""
+    NAME-1 and so on, or for a DaemonSet NAME-NODE. Raises InputError."""
     kind, meta, spec = item["kind"], item.get("metadata") or {}, item.get("spec") or {}
     name, namespace = meta.get("name") or "", meta.get("namespace") or "default"
-    if kind == "DaemonSet":
-        raise InputError(f"DaemonSet {name} is not supported: add a Pod with spec.nodeName for each of its nodes")
     if kind == "CronJob":
         spec = (spec.get("jobTemplate") or {}).get("spec") or {}
     template = spec.get("template")
@@ -37,15 +36,43 @@ def expand(item: Object) -> tuple[list[Object], list[Object]]:
         raise InputError(f"{kind} {name} has no pod template")
     count = _count(item, spec, "replicas" if kind in _REPLICATED else "parallelism", 1)
     pod_meta = {**(template.get("metadata") or {}), "namespace": namespace}
+    if kind == "DaemonSet":
+        pod_meta["ownerReferences"] = [_reference(item, kind)]
+        specs = {f"{name}-{node}": daemon_spec(template, node) for node in _daemon_nodes(template, nodes)}
+        return [], [_pod(pod_meta, *each) for each in specs.items()]
     owners = []
     if kind in _REPLICATED:
         owners = [item | {"kind": "ReplicaSet"} if kind == "Deployment" else item]
-        reference = {"apiVersion": item["apiVersion"], "kind": owners[0]["kind"], "name": name, "controller": True}
-        pod_meta["ownerReferences"] = [reference | {"uid": meta.get("uid") or name}]
+        pod_meta["ownerReferences"] = [_reference(item, owners[0]["kind"])]
     else:
         count = 0 if spec.get("suspend") else min(count, _count(item, spec, "completions", count))
-    pod = {"apiVersion": "v1", "kind": "Pod", "spec": template.get("spec") or {}}
-    return owners, [pod | {"metadata": pod_meta | {"name": f"{name}-{number}"}} for number in range(count)]
+    return owners, [_pod(pod_meta, f"{name}-{number}", template.get("spec") or {}) for number in range(count)]
+
+
+def _pod(meta: Object, name: str, spec: Object) -> Object:
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta | {"name": name}, "spec": spec}
+
+
+def _reference(item: Object, kind: str) -> Object:
+    meta = item.get("metadata") or {}
+    name = meta.get("name") or ""
+    return {
+        "apiVersion": item["apiVersion"],
+        "kind": kind,
+        "name": name,
+        "uid": meta.get("uid") or name,
+        "controller": True,
+    }
+
+
+def _daemon_nodes(template: Mapping[str, Any], nodes: Iterable[Object]) -> Iterator[str]:
+    """The nodes for which the DaemonSet controller creates a pod."""
+    placement = Placement(daemon_spec(template))
+    for node in nodes:
+        name, taints = node["metadata"]["name"], (node.get("spec") or {}).get("taints")
+        is_selected = placement.names(name) and placement.selects(name, node["metadata"].get("labels"))
+        if is_selected and placement.tolerates(taints, "NoSchedule", "NoExecute"):
+            yield name
 
 
 def _count(item: Object, spec: Object, field: str, default: int) -> int:

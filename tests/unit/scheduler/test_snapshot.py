@@ -88,6 +88,24 @@ def test_a_workload_stands_for_its_pods() -> None:
     assert "Insufficient cpu" in plan.reasons[2]
 
 
+def test_a_daemon_set_has_a_pod_for_each_node_that_it_selects_and_tolerates() -> None:
+    nodes = [
+        node("free", disk="ssd"),
+        node("full", 0, disk="ssd"),
+        node("cordoned", disk="ssd") | {"spec": {"unschedulable": True}},
+        node("tainted", disk="ssd") | {"spec": {"taints": [{"key": "gpu", "effect": "NoSchedule"}]}},
+        node("other"),
+    ]
+    daemon_set = workload("DaemonSet")
+    daemon_set["spec"]["template"]["spec"]["nodeSelector"] = {"disk": "ssd"}
+    snapshot = Snapshot(nodes)
+    changed = snapshot.whatif(add=[daemon_set, node("new", disk="ssd")], remove=["full"])
+    assert set(changed) == {"free", "cordoned", "new"}
+    plan = snapshot.decide([daemon_set])
+    assert [name for _, name in plan.pods] == ["web-free", "web-full", "web-cordoned"]
+    assert list(plan) == ["free", None, "cordoned"] and "1 Insufficient cpu" in plan.reasons[1]
+
+
 def test_the_pods_of_a_deployment_are_spread() -> None:
     nodes = [node(name, cpu, **{"kubernetes.io/hostname": name}) for name, cpu in (("a", 100), ("b", 200))]
     snapshot = Snapshot(nodes)
@@ -104,7 +122,6 @@ def test_a_pod_with_an_unknown_priority_class_is_placed_with_a_warning() -> None
 def test_what_cannot_be_placed_is_rejected() -> None:
     for item, message in (
         ({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}}, "ConfigMap c has no pods to place"),
-        (workload("DaemonSet"), "DaemonSet web is not supported"),
         (workload("Deployment", replicas="3"), "replicas of a Deployment must be a whole number"),
     ):
         with pytest.raises(InputError, match=message):

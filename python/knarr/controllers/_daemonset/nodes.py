@@ -12,20 +12,11 @@ from typing import Annotated, Any, Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.controllers._pods import available_in, pod_of
 from knarr.controllers.runtime.objects import DAEMON_SETS, controller_reference
-from knarr.pods import Placement
+from knarr.pods import Placement, daemon_spec
 
 REVISION: Final = "controller-revision-hash"
 GENERATION: Final = "deprecated.daemonset.template.generation"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
-_TOLERATED: Final = (
-    ("node.kubernetes.io/not-ready", "NoExecute"),
-    ("node.kubernetes.io/unreachable", "NoExecute"),
-    ("node.kubernetes.io/disk-pressure", "NoSchedule"),
-    ("node.kubernetes.io/memory-pressure", "NoSchedule"),
-    ("node.kubernetes.io/pid-pressure", "NoSchedule"),
-    ("node.kubernetes.io/unschedulable", "NoSchedule"),
-)
-_TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "NoSchedule")
 
 
 class DaemonSet(NamedTuple):
@@ -100,25 +91,11 @@ class Pod(NamedTuple):
         return available_in(self.ready, self.ready_since, found.min_ready, now)
 
 
-def _pod_spec(found: DaemonSet) -> dict[str, Any]:
-    """The tolerations of the template, and those that every pod of a DaemonSet has."""
-    spec: dict[str, Any] = found.template.get("spec") or {}
-    tolerations = list(spec.get("tolerations") or ())
-    for key, effect in (*_TOLERATED, *((_TOLERATED_ON_HOST_NETWORK,) if spec.get("hostNetwork") else ())):
-        ours = {"key": key, "operator": "Exists", "effect": effect}
-        place = next((at for at, one in enumerate(tolerations) if one.items() >= ours.items()), None)
-        if place is None:
-            tolerations.append(ours)
-        else:  # without a time limit
-            tolerations[place] = ours
-    return spec | {"tolerations": tolerations}
-
-
 class Choice:
     """Selects the nodes of a DaemonSet."""
 
     def __init__(self, found: DaemonSet) -> None:
-        self._placement = Placement(_pod_spec(found))
+        self._placement = Placement(daemon_spec(found.template))
 
     def wants(self, node: Node) -> tuple[bool, bool]:
         """(whether a node without a pod gets one, whether an existing pod may stay)."""
@@ -137,9 +114,5 @@ def make(found: DaemonSet, digest: str, node: str) -> Object:
     if generation := (found.annotations or {}).get(GENERATION):
         labels["pod-template-generation"] = generation
     pod["metadata"]["labels"] = labels
-    spec = _pod_spec(found)
-    affinity = dict(spec.get("affinity") or {})
-    only = {"nodeSelectorTerms": [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]}
-    affinity["nodeAffinity"] = {**(affinity.get("nodeAffinity") or {}), _REQUIRED: only}
-    pod["spec"] = spec | {"affinity": affinity}
+    pod["spec"] = daemon_spec(found.template, node)
     return pod
