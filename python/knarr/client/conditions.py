@@ -19,9 +19,10 @@ Test = Callable[[Mapping[str, Any]], bool]
 VALUE_SEPARATOR: Final = re.compile(r"(?<![=!<>])=(?!=)")
 
 
-def parse_condition(text: str, *, await_index: bool = False) -> Test | None:
-    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. await_index: an
-    index beyond the end of a list means "not yet", instead of an error. This and the test raise InputError."""
+def parse_condition(text: str, *, lenient: bool = False) -> Test | None:
+    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. lenient, for
+    the SDK: null and an index beyond the end of a list mean "not yet", and a list or object is compared with its text
+    in Python. This and the test raise InputError."""
     word, _, rest = text.partition("=")
     if word == "condition":
         kind, _, status = rest.partition("=")
@@ -38,9 +39,9 @@ def parse_condition(text: str, *, await_index: bool = False) -> Test | None:
 
     def test(item: Mapping[str, Any]) -> bool:
         try:
-            return _has_value(parsed.find(item), values[0].strip("'\"") if values else None)
+            return _has_value(parsed.find(item), values[0].strip("'\"") if values else None, lenient)
         except PathError as error:
-            if await_index and isinstance(error, OutOfBounds):
+            if lenient and isinstance(error, OutOfBounds):
                 return False
             raise InputError(str(error)) from None
 
@@ -59,14 +60,19 @@ def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
     return False
 
 
-def _has_value(matches: list[list[Any]], expected: str | None) -> bool:
+def _has_value(matches: list[list[Any]], expected: str | None, lenient: bool) -> bool:
     """expected None: any value."""
     if not matches or not matches[0]:
         return False
     if len(matches) > 1 or len(matches[0]) > 1:
         raise InputError(f"given jsonpath expression matches more than one {'list' if len(matches) > 1 else 'value'}")
+    value = matches[0][0]
+    if lenient and value is None:
+        return False
     if expected is None:
         return True
-    if isinstance(matches[0][0], dict | list):
+    if isinstance(value, dict | list):
+        if lenient:
+            return str(value) == expected
         raise InputError("jsonpath leads to a nested object or list which is not supported")
-    return plain(matches[0][0]).strip() == expected.strip()
+    return plain(value).strip() == expected.strip()

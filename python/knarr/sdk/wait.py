@@ -30,7 +30,7 @@ def parse(condition: Condition) -> Test:
     `create`. Raises InputError."""
     if callable(condition):
         return condition
-    test = parse_condition(condition, await_index=True) if condition.partition("=")[2] else None
+    test = parse_condition(condition, lenient=True) if condition.partition("=")[2] else None
     if test is None:
         hint = nearest(condition, _WORDS) or f"; write one of {', '.join(map(repr, _WORDS))}, or give a function"
         raise InputError(f"{condition!r} is not a condition{hint}")

@@ -92,6 +92,12 @@ def test_what_can_be_waited_for() -> None:
         parse("conditon=Ready")
 
 
+def test_null_is_no_value_and_a_list_is_compared_as_text() -> None:
+    item = {"status": {"path": None, "names": ["a"]}}
+    assert not parse("jsonpath={.status.path}")(item)
+    assert parse("jsonpath={.status.names}=['a']")(item) and not parse("jsonpath={.status.names}=[]")(item)
+
+
 def test_conditions_are_those_of_kubectl() -> None:
     status = {"observedGeneration": 1, "conditions": [{"type": "Ready", "status": "True"}]}
     item = {"metadata": {"generation": 2, "labels": {"a.b/c": "x=y"}}, "status": status}
