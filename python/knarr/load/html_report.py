@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from html import escape
 from typing import Any, Final
 
@@ -10,10 +11,11 @@ from knarr.load import report
 from knarr.load.plot import Series, plot
 from knarr.load.report import Result
 
+_LATENCY: Final = "Latency: 99th percentile of each second (✕: failed)"
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #222 }
 table { border-collapse: collapse; margin: 1rem 0 }
-th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-bottom: 1px solid #ddd }
+h3 { margin: 0 } th, td { text-align: left; padding: .2rem 1rem .2rem 0; border-bottom: 1px solid #ddd }
 svg { width: 100%; height: auto; font-size: 12px } .broken { color: #b00020; font-weight: bold }
 .verdict { border-left: .5rem solid #007a4d; background: #e8f5ee; padding: .6rem 1rem; margin: 1rem 0 }
 .verdict.missed { border-color: #b00020; background: #fdecef } .verdict strong { font-size: 1.4rem }
@@ -32,14 +34,15 @@ def page(result: Result) -> str:
         *(f"<p>{escape(line)}</p>" for line in report.remarks(result)[1 + len(report.reasons(result)) :]),
         _table(calls),
         f"<h2>Steps</h2>{_table([('No.', 'Step', 'Done', 'Began at', 'Took'), *steps])}",
-        "<h2>Latency: 99th percentile of each second</h2>",
-        plot(result, _call_series(result, 2, limits=True), "ms", logarithmic=True),
-        "<h2>Requests begun in each second</h2>",
-        plot(result, _call_series(result, 1), "", logarithmic=True),
+        _plots(_LATENCY, [result], partial(_call_series, column=2, limits=True), "ms", logarithmic=True),
+        _plots("Requests begun in each second", [result], partial(_call_series, column=1), "", logarithmic=True),
     ]
     if result["processes"]:
         head = ("Process", "CPU", "Cores", "Most cores", "Most memory")
-        parts += [f"<h2>Processes</h2>{_table([head, *map(report.used, result['processes'])])}", *_usage_plots(result)]
+        parts += [
+            f"<h2>Processes</h2>{_table([head, *map(report.used, result['processes'])])}",
+            *_usage_plots([result]),
+        ]
     if result["served"]:
         parts += ["<h2>By the server's own metrics</h2>", _table([calls[0], *map(_call_row, result["served"])])]
     return _document(f"knarr load {result['scenario']}", parts)
@@ -47,12 +50,8 @@ def page(result: Result) -> str:
 
 def comparison_page(one: Result, other: Result) -> str:
     parts = [_verdict(one, "A: "), _verdict(other, "B: "), *map(_table, report.comparison(one, other))]
-    for side, result in (("A: ", one), ("B: ", other)):
-        parts += [
-            f"<h2>{side}Latency: 99th percentile of each second</h2>",
-            plot(result, _call_series(result, 2, limits=True), "ms", logarithmic=True),
-            *_usage_plots(result, side),
-        ]
+    parts.append(_plots(_LATENCY, [one, other], partial(_call_series, column=2, limits=True), "ms", logarithmic=True))
+    parts += _usage_plots([one, other])
     return _document("knarr load compare", parts)
 
 
@@ -93,15 +92,31 @@ def _call_series(result: Result, column: int, *, limits: bool = False) -> list[S
     ]
 
 
-def _usage_plots(result: Result, side: str = "") -> list[str]:
+def _usage_plots(results: Sequence[Result]) -> list[str]:
+    def series(column: int, result: Result) -> list[Series]:
+        return [Series(row["process"], _points(row, column)) for row in result["processes"]]
+
     return [
-        f"<h2>{side}{what} of each process</h2>"
-        + plot(result, [Series(row["process"], _points(row, column)) for row in result["processes"]], unit)
+        _plots(f"{what} of each process", results, partial(series, column), unit)
         for what, column, unit in (("CPU", 1, "cores"), ("Memory", 2, "MiB"))
-        if result["processes"]
+        if any(result["processes"] for result in results)
     ]
 
 
-def _points(row: dict[str, Any], column: int) -> list[tuple[float, float]]:
-    """Failures have no point."""
-    return [(sample[0], sample[column]) for sample in row["seconds"] if sample[column] is not None]
+def _plots(
+    title: str,
+    results: Sequence[Result],
+    series: Callable[[Result], list[Series]],
+    unit: str,
+    logarithmic: bool = False,
+) -> str:
+    """One plot for each run, with the same axes."""
+    among = [each for result in results for each in series(result)]
+    longest = {"seconds": max(result["seconds"] for result in results)}
+    plots = [plot(result | longest, series(result), unit, logarithmic=logarithmic, among=among) for result in results]
+    sides = ("<h3>A</h3>", "<h3>B</h3>") if len(results) > 1 else ("",)
+    return f"<h2>{title}</h2>" + "".join(side + each for side, each in zip(sides, plots, strict=True))
+
+
+def _points(row: dict[str, Any], column: int) -> list[tuple[float, float | None]]:
+    return [(sample[0], sample[column]) for sample in row["seconds"]]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator, Sequence
 from html import escape
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from knarr.load.report import Result, seconds
@@ -24,20 +25,23 @@ Scale = Callable[[float], float]
 
 
 class Series(NamedTuple):
-    """points: (second, value). limit: what its values should not exceed."""
+    """points: (second, value), or None for the value if requests failed. limit: what its values should not exceed."""
 
     name: str
-    points: list[tuple[float, float]]
+    points: list[tuple[float, float | None]]
     limit: float | None = None
 
 
-def plot(result: Result, series: Sequence[Series], unit: str, *, logarithmic: bool = False) -> str:
-    if logarithmic:
-        series = [each._replace(points=[point for point in each.points if point[1] > 0]) for each in series]
+def plot(
+    result: Result, series: Sequence[Series], unit: str, *, logarithmic: bool = False, among: Sequence[Series] = ()
+) -> str:
+    """among: the series of all plots that have the same axes and colors as this one."""
+    among = among or series
+    names = list(dict.fromkeys(each.name for each in among))
     limits = sorted({each.limit for each in series if each.limit})
-    values = [*(value for each in series for _, value in each.points), *limits]
-    ticks = _logarithmic_ticks(values or [1.0]) if logarithmic else _linear_ticks(max(values, default=0.0) or 1.0)
-    end: float = max([result["seconds"], 1.0, *(at for each in series for at, _ in each.points)])
+    values = [value for each in among for value in (each.limit, *(value for _, value in each.points)) if value]
+    ticks = _logarithmic_ticks(values or [1.0]) if logarithmic else _linear_ticks(max(values, default=1.0))
+    end: float = max([result["seconds"], 1.0, *(at for each in among for at, _ in each.points)])
 
     def x(at: float) -> float:
         return round(_LEFT + at / end * (_RIGHT - _LEFT), 1)
@@ -63,13 +67,19 @@ def plot(result: Result, series: Sequence[Series], unit: str, *, logarithmic: bo
         parts.append(f'<path d="M{_LEFT} {y(limit)}H{_RIGHT}" stroke="{_RED}"/>')
         parts.append(_text(_RIGHT, y(limit) + 13, f"limit {seconds(limit)}", _RED, "end"))
     left, baseline = 0.0, bottom + 44
-    for number, each in enumerate(series):
-        points = [(x(at), y(value), f"{each.name}, second {at:g}: {value:g} {unit}") for at, value in each.points]
+    for each in series:
+        number = names.index(each.name)
+        for has_failed, part in groupby(each.points, lambda point: point[1] is None):  # a failure interrupts the line
+            if has_failed:
+                parts += [_text(x(at), top + 5, "✕", _RED, "middle") for at, _ in part]
+            else:
+                shown = [(at, value) for at, value in part if value is not None and (value or not logarithmic)]
+                parts += _line(number, [(x(at), y(v), f"{each.name}, second {at:g}: {v:g} {unit}") for at, v in shown])
         name = f"{each.name} (limit {seconds(each.limit)})" if each.limit else each.name
         if left + 40 + _width(name) > _WIDTH:
             left, baseline = 0.0, baseline + _LINE_HEIGHT + 4
         key = [(left + offset, baseline - 4.0, name) for offset in (6, 30)]
-        parts += [*_line(number, points), *_line(number, key), _text(left + 40, baseline, name)]
+        parts += [*_line(number, key), _text(left + 40, baseline, name)]
         left += 50 + _width(name)
     return f'<svg viewBox="0 0 {_WIDTH} {baseline + 8}" role="img">{"".join(parts)}</svg>'
 

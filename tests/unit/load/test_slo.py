@@ -76,6 +76,10 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     assert "control plane" in comparison_page(result, result)
     assert shown.index("service levels are MISSED") < shown.index("missed: create pods") < shown.index("<table>")
     assert ">limit 1 s<" in plots[0] and ">killed etcd<" in plots[0]
+    assert plots[0].count("✕") == 1, "the second in which a request failed"
+    larger = result | {"processes": [result["processes"][0] | {"seconds": [[1, 0.5, 900]]}]}
+    *_, memory_a, memory_b = comparison_page(result, larger).split("<svg")
+    assert ">1000 MiB<" in memory_a and ">1000 MiB<" in memory_b, "both runs have the same axes"
 
 
 METRICS = """
