@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any
 
-from bench.programs import ROOT
+from bench.programs import ROOT, python_with
 from bench.results import Figure
 from bench.sides import Knarr
 
@@ -84,20 +84,10 @@ CLIENTS: dict[str, Callable[[str, int], Coroutine[Any, Any, float]]] = {
 }
 
 
-def python_with_other_clients() -> Path:
-    environment = ROOT / ".cache" / "clients"
-    python = environment / "bin" / "python"
-    if not python.exists():
-        subprocess.run([sys.executable, "-m", "venv", environment], check=True)
-    others = [name for name in CLIENTS if name != "knarr"]
-    subprocess.run([python, "-m", "pip", "install", "--disable-pip-version-check", "-q", *others], check=True)
-    return python
-
-
 def measure(directory: Path) -> list[Figure]:
     from knarr import Client
 
-    others = python_with_other_clients()
+    others = python_with("clients", *(name for name in CLIENTS if name != "knarr"))
     container = {"name": "c", "image": "knarr.dev/busybox:1"}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": NAME}, "spec": {"containers": [container]}}
     rates = {}

@@ -25,6 +25,7 @@ PARTS = {
     "embedded": "bench.embedded:measure",
     "deployment": "bench.deployments:measure",
     "clients": "bench.clients:measure",
+    "operators": "bench.operators.measure:measure",
     "job": "bench.job:measure",
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import sys
 from functools import cache
 from pathlib import Path
 
@@ -18,6 +19,16 @@ def program(name: str) -> Path:
 @cache
 def go() -> Path:
     return _printed_path("tests/go.sh")
+
+
+def python_with(name: str, *requirements: str) -> Path:
+    """The interpreter of the virtual environment .cache/NAME, which has these packages."""
+    environment = ROOT / ".cache" / name
+    python = environment / "bin" / "python"
+    if not python.exists():
+        subprocess.run([sys.executable, "-m", "venv", environment], check=True)
+    subprocess.run([python, "-m", "pip", "install", "--disable-pip-version-check", "-q", *requirements], check=True)
+    return python
 
 
 def _printed_path(script: str, *arguments: str) -> Path:

@@ -1,0 +1,1 @@
+"""The same operator with knarr.operators and with kopf. Start reading at measure.py."""
