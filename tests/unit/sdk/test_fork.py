@@ -41,6 +41,11 @@ with Cluster(controllers=()):
 print("stopped while the child lives", flush=True)
 os.close(writer)
 os.wait()
+if os.fork() == 0:
+    with Cluster(controllers=()) as cluster:
+        os.write(1, b"\\n" + cluster.client.get("namespace/default").metadata.name.encode())
+    os._exit(0)
+os.wait()
 """
 
 
@@ -53,5 +58,7 @@ def test_clients_work_after_fork(knarr_cluster: Cluster) -> None:
     assert output(CLIENTS, knarr_cluster.kubeconfig) == "default default default\n"
 
 
-def test_a_cluster_stops_beside_a_forked_child_that_cannot_start_another() -> None:
-    assert output(CLUSTERS).startswith("stopped while the child lives\na Cluster cannot start in a fork")
+def test_a_forked_child_can_start_a_cluster_unless_the_parents_was_running() -> None:
+    stopped, during, after = output(CLUSTERS).splitlines()
+    assert stopped == "stopped while the child lives"
+    assert during.startswith("a Cluster cannot start in a fork") and after == "default"
