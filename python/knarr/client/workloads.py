@@ -17,6 +17,8 @@ from knarr.client.watch import changes
 from knarr.values import selector_text
 
 PODS: Final = Resource("", "v1", "pods", "Pod")
+NODES: Final = Resource("", "v1", "nodes", "Node", namespaced=False)
+NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 #: The annotation that names a pod's most interesting container.
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 _OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")

@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from knarr.cluster.refusal import Refusal
+from knarr.values import label_value, qualified_name
 
-WORD = r"[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?"
-KEY = re.compile(rf"([a-z0-9]([-a-z0-9.]{{0,251}}[a-z0-9])?/)?{WORD}")
-VALUE = re.compile(rf"({WORD})?")
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 # Kubernetes' own labels that a node may set on itself. Source: KEP-279 (NodeRestriction).
 OWN_LABELS = frozenset(
@@ -33,7 +30,7 @@ def labels(given: Iterable[str]) -> dict[str, str]:
     found = {}
     for text in given:
         key, equals, value = text.partition("=")
-        if not equals or not KEY.fullmatch(key) or not VALUE.fullmatch(value):
+        if not equals or qualified_name(key) or label_value(value):
             raise Refusal(f"--labels {text!r} is not a label", "use KEY=VALUE, such as disk=ssd")
         domain = key.rpartition("/")[0]
         theirs = any(domain == each or domain.endswith(f".{each}") for each in ("kubernetes.io", "k8s.io"))
@@ -52,7 +49,7 @@ def taints(given: Iterable[str]) -> list[dict[str, str]]:
     for text in given:
         pair, _, effect = text.rpartition(":")
         key, _, value = pair.partition("=")
-        if effect not in EFFECTS or not KEY.fullmatch(key) or not VALUE.fullmatch(value):
+        if effect not in EFFECTS or qualified_name(key) or label_value(value):
             raise Refusal(
                 f"--taints {text!r} is not a taint", f"use KEY=VALUE:EFFECT, EFFECT one of {', '.join(EFFECTS)}"
             )

@@ -17,7 +17,7 @@ from knarr.client.errors import ApiError, of_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import Connection, NoContextError, NoKubeconfigError, connect
-from knarr.client.wire import Blocking, Wire, each, finish
+from knarr.client.wire import Blocking, Wire, each, finish, lines
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.values import duration_seconds
@@ -235,21 +235,12 @@ class Session:
         answer: Object = self.ask("PATCH", path, params, body, content_type=PATCH_TYPES[how])
         return answer
 
-    def lines(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[bytes]:
-        """The lines of a response that arrives over time, without their ends: a watch, or a log."""
-        rest = b""
-        for chunk in each(self.http.stream(path, params=params, accept=accept)):
-            *lines, rest = (rest + chunk).split(b"\n")
-            yield from lines
-        if rest:
-            yield rest
-
     def changes(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[tuple[str, Object]]:
         """ADDED, MODIFIED or DELETED, and the object, until the server ends the watch. Raises ApiError."""
         # without bookmarks, a watch in which nothing happens looks like a broken connection
         query = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(ceil(self._timeout) or "")}
         wanted = {key: value for key, value in (query | dict(params or {})).items() if value}
-        for line in self.lines(path, wanted, accept=accept):
+        for line in each(lines(self.http.stream(path, params=wanted, accept=accept))):
             change = json.loads(line)
             if change["type"] == "ERROR":
                 raise of_status(change["object"])

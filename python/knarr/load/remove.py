@@ -11,13 +11,12 @@ from knarr import _core
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
+from knarr.client.workloads import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.load.nodes import HollowNodes
 from knarr.load.pod_startup import PODS
 from knarr.load.steps import Say, Steps
 
-_NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
-_NODES: Final = Resource("", "v1", "nodes", "Node", namespaced=False)
 _LEASES: Final = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 _LEASE_NAMESPACE: Final = "kube-node-lease"
 _STILL_MAX: Final = 120.0  # give up after this many seconds without progress
@@ -31,13 +30,13 @@ _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 async def remove(client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Say) -> None:
     """Namespaces first, because the nodes have to terminate their pods. kinds: the cluster-scoped kinds that the run
     created. Raises Refusal with the command to run later."""
-    places = [(_NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {_NAMESPACES, _NODES}, key=str))]
+    places = [(NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {NAMESPACES, NODES}, key=str))]
     for resource, namespace in places:
         await _sweep_all(client, steps, resource, namespace, say)
     if nodes is None:
         return
     nodes.stop()
-    for resource, namespace in ((_NODES, ""), (_LEASES, _LEASE_NAMESPACE)):
+    for resource, namespace in ((NODES, ""), (_LEASES, _LEASE_NAMESPACE)):
         if nodes.count:
             await _delete_numbered(client, f"{resource.path(namespace)}/{nodes.prefix}$N", nodes.count)
         await _sweep_all(client, steps, resource, namespace, say)

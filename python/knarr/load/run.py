@@ -19,6 +19,7 @@ from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.load.host import Usage, connections
@@ -33,8 +34,6 @@ from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError
 from knarr.values import merged
 
-_NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
-_NODES: Final = Resource("", "v1", "nodes", "Node", namespaced=False)
 _NODE: Final = {"status": {"capacity": {"cpu": "256", "memory": "2Ti", "pods": "1000"}}}
 _READY_MAX: Final = 60.0  # maximum seconds without progress, for nodes and for the ServiceAccounts of namespaces
 _LOOK: Final = 0.1  # seconds
@@ -132,7 +131,7 @@ class _Run:
         nodes = self._nodes
         if nodes is None or not nodes.started:
             return {"nodes": 0, "ready": 0, "connections": 0, "watching": 0}
-        track = self._steps.track(_NODES)
+        track = self._steps.track(NODES)
         track.want([(f"/{nodes.prefix}{number}", 0) for number in range(1, nodes.count + 1)])
         ready = nodes.count - track.missing("ready")
         return {
@@ -195,7 +194,7 @@ class _Run:
     async def _refuse_existing(self) -> None:
         for name in self._namespaces:
             try:
-                await self._client.get(_NAMESPACES, name)
+                await self._client.get(NAMESPACES, name)
             except NotFound:
                 continue
             except ApiError as error:
@@ -249,7 +248,7 @@ class _Run:
     async def _prepare(self) -> None:
         for name in self._namespaces:
             meta = self._metadata | {"name": name}
-            await self._client.create(_NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
+            await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
         await self._steps.start()
         if self._nodes is not None:
             await self._add_nodes(self._nodes)
@@ -271,7 +270,7 @@ class _Run:
         spec = {"spec": {"taints": [taint, *((self._scenario.node.get("spec") or {}).get("taints") or [])]}}
         await nodes.start()
         adding = asyncio.create_task(nodes.add(count, merged(merged(_NODE, self._scenario.node), spec)))
-        track = self._steps.track(_NODES)
+        track = self._steps.track(NODES)
         try:
             await self._until("register nodes", count, lambda: nodes.running.registered, adding)
             await adding

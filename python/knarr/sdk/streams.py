@@ -14,6 +14,7 @@ from knarr.client.remote import STDIN as STDIN
 from knarr.client.remote import STDOUT as STDOUT
 from knarr.client.remote import CommandFailed as CommandFailed
 from knarr.client.remote import Session as Session
+from knarr.client.wire import lines
 
 T = TypeVar("T")
 
@@ -49,13 +50,8 @@ class Logs:
         return b"".join([chunk async for chunk in self._chunks()]).decode(errors="replace")
 
     async def __aiter__(self) -> AsyncIterator[str]:
-        rest = b""
-        async for chunk in self._chunks():
-            *lines, rest = (rest + chunk).split(b"\n")
-            for line in lines:
-                yield line.decode(errors="replace")
-        if rest:
-            yield rest.decode(errors="replace")
+        async for line in lines(self._chunks()):
+            yield line.decode(errors="replace")
 
 
 class Ended(NamedTuple):
