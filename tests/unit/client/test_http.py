@@ -429,3 +429,8 @@ def test_a_pod_has_its_account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     found = in_cluster(tmp_path)
     assert (found.servers, found.ca, found.namespace) == (("https://[fd00::1]:443",), b"CA", "shop")
     assert found.token_file == str(tmp_path / "token")
+
+
+def test_an_https_proxy_is_rejected_without_showing_its_password() -> None:
+    with pytest.raises(ConfigError, match=r'"https://\*\*\*@gate": only http://HOST:PORT and socks5://HOST:PORT'):
+        HttpClient(Connection(("https://api",), proxy="https://user:secret@gate"))

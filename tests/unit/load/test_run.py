@@ -119,7 +119,9 @@ def test_a_run_of_every_step(cluster: Cluster, tmp_path: Path) -> None:
     assert result["changes"] > 0 and result["errors"] == {} and result["harness"]["cores"] > 0
     served = {(row["verb"], row["resource"]): row["count"] for row in result["served"]}
     assert served["create", "deployments"] == 2
-    assert {row["process"] for row in result["processes"]} >= {"this harness"}
+    [harness] = [row for row in result["processes"] if row["process"] == "this harness"]
+    last_began = max(step["at"] for step in result["steps"])
+    assert harness["metered_seconds"] >= round(last_began, 1) - 0.1, "metering covers all steps, from the first"
     assert "create deployments" in shown.read_text() and "Memory of each process" in shown.read_text()
     assert left(cluster) == []
 
@@ -192,7 +194,7 @@ def test_what_cannot_be_done_is_one_line_and_leaves_nothing(cluster: Cluster, tm
     pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: []}}"
     cases = {
         f"namespace: default\nsteps: [{{create: {{object: {pod}}}}}]": "error: namespace default already exists",
-        f"nodes: 1\nsteps: [{{create: {{object: {pod}}}}}]": 'error: create pods: Pod "a-0" is invalid',
+        f"nodes: 1\ncount: 1\nsteps: [{{create: {{object: {pod}}}}}]": 'error: create pods: Pod "a-0" is invalid',
         "steps: [{list: {kind: podz}}]": "'podz'",
     }
     file = tmp_path / "wrong.yaml"
@@ -201,6 +203,7 @@ def test_what_cannot_be_done_is_one_line_and_leaves_nothing(cluster: Cluster, tm
         done = load(cluster, file)
         assert done.returncode == 1 and done.stdout == "" and message in done.stderr, done.stderr
         assert len(done.stderr.splitlines()) == 2, done.stderr
+    assert "contexts has no 'other'" in load(cluster, "density", "--context", "other").stderr
     text = cluster.kubeconfig.read_text()
     port = text.split("127.0.0.1:")[1].split()[0].strip('"')
     elsewhere = tmp_path / "elsewhere.conf"

@@ -85,3 +85,8 @@ def test_advancing_a_day_fires_the_timers_that_are_due() -> None:
 def test_a_cluster_that_is_not_running_has_no_client() -> None:
     with pytest.raises(RuntimeError, match="the cluster is not running"):
         _ = Cluster().client
+
+
+def test_an_unknown_controller_is_rejected_at_the_start() -> None:
+    with pytest.raises(ValueError, match="no such controller: deploymnt"):
+        Cluster(controllers=("deploymnt",)).start()

@@ -63,7 +63,7 @@ def take_lease(cluster: Cluster) -> None:
     cluster.client.patch("lease/test", {"spec": spec}, namespace="kube-system")
 
 
-def test_effects_run_concurrently_and_are_retried(cluster: Cluster) -> None:
+def test_effects_run_concurrently_and_are_retried(cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     attempts, all_began = Counter[str](), asyncio.Event()
 
     async def effect(name: str) -> None:
@@ -79,6 +79,22 @@ def test_effects_run_concurrently_and_are_retried(cluster: Cluster) -> None:
         cluster.client.wait(f"cm/{name}", "jsonpath={.data.done}", timeout=DEADLINE_SECONDS)
     assert attempts == dict.fromkeys(NAMES, 2)
     eventually(lambda: "OSError: no space" in [event.message for event in cluster.client.list("events")])
+    assert ("default/a", "no space") in [
+        (each.key, each.error) for each in caplog.records if each.msg == "reconcile failed"
+    ]
+
+
+async def test_an_operator_runs_in_another_thread(cluster: Cluster) -> None:
+    async def run_until_ready() -> None:
+        ready = asyncio.Event()
+        config = RunConfig(
+            cluster.kubeconfig, controllers=(controller(AsyncMock()),), on_ready=ready.set, own_accounts=False
+        )
+        tasks = [asyncio.create_task(serve(config)), asyncio.create_task(ready.wait())]
+        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        assert [task.result() for task in done] == [True]
+
+    await asyncio.to_thread(asyncio.run, run_until_ready())
 
 
 async def test_the_lease_is_renewed_while_an_effect_blocks(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
