@@ -26,6 +26,7 @@ PARTS = {
     "deployment": "bench.deployments:measure",
     "clients": "bench.clients:measure",
     "operators": "bench.operators.measure:measure",
+    "kubectl": "bench.kubectl.compare:measure",
     "job": "bench.job:measure",
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",

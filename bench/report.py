@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from bench.results import KNARR, KOPF, KUBERNETES, VICTORIALOGS, Figure, Origin, Section, merged
+from bench.results import KNARR, KOPF, KUBECTL, KUBERNETES, VICTORIALOGS, Figure, Origin, Section, merged
 
 MISSING = "-"
-PEERS = (KUBERNETES, VICTORIALOGS, KOPF)
+PEERS = (KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
 
 
 def number(value: float | None) -> str:

@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 FILE = Path(__file__).with_name("results.json")
-KNARR, KUBERNETES, VICTORIALOGS, KOPF = "knarr", "Kubernetes", "VictoriaLogs", "kopf"
+KNARR, KUBECTL, KUBERNETES, VICTORIALOGS, KOPF = "knarr", "kubectl", "Kubernetes", "VictoriaLogs", "kopf"
 
 
 class Unavailable(Exception):

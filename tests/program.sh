@@ -1,7 +1,7 @@
 #!/bin/sh
 # Prints the path of a program that tests compare with or talk to, and first installs it in .cache/programs if it is missing.
 # usage: sh tests/program.sh NAME [VERSION]
-#   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy
+#   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, kustomize
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
 #   e2e.test, ginkgo, agnhost, nonewprivs
 #       the conformance suite and the programs in its images; always built from the Go module
@@ -26,6 +26,7 @@ etcdctl) conda_package=etcd go_package=go.etcd.io/etcd/etcdctl/v3 ;;
 kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
 kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
 kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
+kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
 agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
@@ -36,6 +37,7 @@ esac
 
 case $name in
 etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
+kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 *) project=kubernetes version=${2:-1.34.2} ;;

@@ -1,0 +1,1 @@
+"""Runs the same command lines with kubectl and with knarr. Start reading at compare.py."""

@@ -1,0 +1,2 @@
+resources: [pod.yaml]
+configMapGenerator: [{name: options, literals: [mode=slow]}]

@@ -1,0 +1,3 @@
+resources: [../base]
+namePrefix: prod-
+images: [{name: example.com/one, newTag: "2"}]
