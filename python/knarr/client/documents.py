@@ -15,6 +15,9 @@ from typing import Any, Final
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 _SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
 _DIRECTIVES: Final = re.compile(rb"(?:\s|[%#].*\n)*")
+_TYPE_NAMES: Final = {str: "a string", bool: "true or false without quotes", list: "a list", dict: "a mapping"}
+
+FieldPath = tuple[str | int, ...]
 
 
 def to_utf8(data: bytes | str) -> bytes:
@@ -92,6 +95,30 @@ def line_of(data: bytes, path: Sequence[str | int]) -> int:
         start, node = children[step]
         line = start.start_mark.line
     return line + 1
+
+
+def check_types(file: Path, data: bytes, document: Any, schema: Any, what: str) -> None:
+    """Raises ValueError with the file, line and field of the first value of the wrong type. schema: a type, a mapping
+    of schemas, or a list with the schema of its items. what: the name of the whole document."""
+    for path, expected, value in _mismatches(document, schema, ()):
+        field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:] or what
+        # A number may be a password, so only the type is named.
+        actual = {bool: "a boolean", int: "a number", float: "a number"}.get(type(value)) or _TYPE_NAMES[type(value)]
+        raise ValueError(f"{file}, line {line_of(data, path)}: {field} must be {_TYPE_NAMES[expected]}, not {actual}")
+
+
+def _mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple[FieldPath, type, Any]]:
+    """Each value of the wrong type, with the expected type. Unknown fields are ignored, as by kubectl."""
+    expected: Any = str if schema is bytes else schema if isinstance(schema, type) else type(schema)
+    if not isinstance(value, expected):
+        if value is not None:
+            yield path, expected, value
+    elif isinstance(schema, dict):
+        for name, inner in schema.items():
+            yield from _mismatches(value.get(name), inner, (*path, name))
+    elif isinstance(schema, list):
+        for index, item in enumerate(value):
+            yield from _mismatches("" if item is None else item, schema[0], (*path, index))
 
 
 # ---- manifests ----

@@ -5,11 +5,11 @@ Source: client-go `tools/clientcmd/api/v1/types.go`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from knarr.client.documents import documents, line_of
+from knarr.client.documents import check_types, documents
 
 #: The lists of a kubeconfig, and the name under which each entry has its content.
 SECTIONS: Final = {"clusters": "cluster", "contexts": "context", "users": "user"}
@@ -57,9 +57,6 @@ _SCHEMA: Final[Mapping[str, Any]] = {
         {"name": str, "user": {**FIELDS["users"], "exec": {**EXEC_FIELDS, "env": [{"name": str, "value": str}]}}}
     ],
 }
-_TYPE_NAMES: Final = {str: "a string", bool: "true or false without quotes", list: "a list", dict: "a mapping"}
-
-FieldPath = tuple[str | int, ...]
 
 
 class ConfigError(ValueError):
@@ -73,23 +70,8 @@ def read(file: Path) -> dict[str, Any]:
         document: dict[str, Any] = next(documents(data), {})
     except ValueError as error:
         raise ConfigError(f"{file}: {error}") from None
-    for path, expected, value in _mismatches(document, _SCHEMA, ()):
-        field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)[1:] or "a kubeconfig"
-        # A number may be a password, so only the type is named.
-        actual = {bool: "a boolean", int: "a number", float: "a number"}.get(type(value)) or _TYPE_NAMES[type(value)]
-        raise ConfigError(f"{file}, line {line_of(data, path)}: {field} must be {_TYPE_NAMES[expected]}, not {actual}")
+    try:
+        check_types(file, data, document, _SCHEMA, "a kubeconfig")
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
     return document
-
-
-def _mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple[FieldPath, type, Any]]:
-    """Each value of the wrong type, with the expected type. Unknown fields are ignored, as by kubectl."""
-    expected: Any = str if schema is bytes else schema if isinstance(schema, type) else type(schema)
-    if not isinstance(value, expected):
-        if value is not None:
-            yield path, expected, value
-    elif isinstance(schema, dict):
-        for name, inner in schema.items():
-            yield from _mismatches(value.get(name), inner, (*path, name))
-    elif isinstance(schema, list):
-        for index, item in enumerate(value):
-            yield from _mismatches("" if item is None else item, schema[0], (*path, index))
