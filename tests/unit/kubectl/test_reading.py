@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 from knarr.client.errors import InputError
 from knarr.kubectl.commands.wait import condition
 from knarr.kubectl.errors import CommandError
@@ -71,3 +73,12 @@ def test_condition(text: str, met: bool) -> None:
 def test_wrong_condition(text: str) -> None:
     with pytest.raises((CommandError, InputError)):
         condition(text)
+
+
+@given(st.lists(st.none() | st.integers(0, 20), min_size=1, max_size=300))
+def test_sorting_loses_nothing_and_puts_items_without_the_field_first(values):
+    values = [*values, 0]
+    items = [{"at": at} | ({} if value is None else {"value": value}) for at, value in enumerate(values * 5)]
+    sort_objects(items, ".value")
+    assert [item.get("value", -1) for item in items] == sorted(-1 if value is None else value for value in values * 5)
+    assert len({item["at"] for item in items}) == len(values) * 5

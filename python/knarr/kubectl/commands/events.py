@@ -10,6 +10,7 @@ from knarr.kubectl.describe.values import age
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, Printer, formatted, items_of
+from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.printers.tabwriter import Table, visible
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, typed
 from knarr.kubectl.session import Object, Place, Session
@@ -34,7 +35,7 @@ def _events(session: Session, line: Line) -> None:
             "No events found." if flags.all_namespaces else f"No events found in {session.namespace} namespace."
         )
         return
-    found.sort(key=_time)
+    found = pdqsorted(found, lambda left, right: _time(left) < _time(right))
     show({"apiVersion": "v1", "kind": "EventList", "metadata": {}, "items": found})
 
 

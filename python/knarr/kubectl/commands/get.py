@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -102,19 +103,17 @@ def _tables(session: Session, targets: Sequence[Place]) -> None:
     responses, errors = _found(session, targets, accept=TABLE if flags.server_print else JSON)
     found = [(target, as_table(response)) for target, response in responses]
     several = len({target.served for target, _ in found}) > 1
-    printed, separate, last, rows = False, False, None, None
-    for target, table in found:
-        if rows is None or target.served is not last:
-            separate = printed and not flags.no_headers
-            last, rows = target.served, Rows(session, target, with_kind=several or flags.show_kind)
-        if flags.sort_by:
-            from knarr.kubectl.printers.sorter import sort_rows
+    if flags.sort_by:
+        from knarr.kubectl.printers.sorter import sort_rows
 
+        for _, table in found:
             sort_rows(table, flags.sort_by)
-        text = rows.text(table)
-        if text:
-            session.say(("\n" if separate else "") + text, end="")
-            printed, separate = True, False
+    printed = False
+    for served, tables in groupby(found, key=lambda pair: pair[0].served):
+        rows = Rows(session, Place(served), with_kind=several or flags.show_kind)
+        if text := rows.aligned(table for _, table in tables):
+            session.say(("\n" if printed and not flags.no_headers else "") + text, end="")
+            printed = True
     if not printed and not errors and not flags.ignore_not_found:
         local = all(target.served.resource.namespaced for target, _ in found) and not flags.all_namespaces
         session.warn(f"No resources found in {session.namespace} namespace." if local else "No resources found")

@@ -9,6 +9,7 @@ from typing import Any
 from knarr.client.errors import ApiError
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import age
+from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object, Session
 
 
@@ -81,7 +82,7 @@ def write_events(text: Text, found: Sequence[Object]) -> None:
     inside = text.section("Events")
     inside.row("Type", "Reason", "Age", "From", "Message")
     inside.row("----", "------", "----", "----", "-------")
-    for event in sorted(found, key=lambda event: event.get("lastTimestamp") or ""):
+    for event in pdqsorted(found, lambda a, b: (a.get("lastTimestamp") or "") < (b.get("lastTimestamp") or "")):
         source = (event.get("source") or {}).get("component") or event.get("reportingComponent", "")
         message = event.get("message", "").strip()
         inside.row(event.get("type", ""), event.get("reason", ""), _when(event), source, message)

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import cmp_to_key
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from knarr.client.jsonpath import JsonPath, PathError, relaxed
 from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.errors import CommandError
+from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object
 
 T = TypeVar("T")
@@ -39,24 +39,34 @@ def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T
         found = [parsed.find(item) for item in objects]
     except PathError as error:
         raise CommandError(str(error)) from None
-    pairs: list[tuple[Any, T]] = [
-        (values[0][0], thing) for values, thing in zip(found, things, strict=True) if values and values[0]
-    ]
-    missing = [thing for values, thing in zip(found, things, strict=True) if not values or not values[0]]
-    if not pairs:
+    keys = [_key(values[0][0]) if values and values[0] else None for values in found]
+    if not any(keys):
         raise CommandError(f'couldn\'t find any field with path "{field}" in the list of objects')
-    place = cmp_to_key(_compare)
-    pairs.sort(key=lambda pair: place(pair[0]))
-    return missing[::-1] + [thing for _, thing in pairs]
+    return [things[at] for at in pdqsorted(range(len(things)), lambda left, right: _less(keys[left], keys[right]))]
 
 
-def _compare(left: Any, right: Any) -> int:
-    """Negative: left comes first. Texts that are quantities, such as `500m`, are compared as such."""
-    if left is None or right is None:
-        return (left is not None) - (right is not None)
-    if type(left) is not type(right) or isinstance(left, bool | dict | list):
-        raise CommandError(f"unsortable type: {type(left).__name__}")
-    if isinstance(left, str):
+class _Key(NamedTuple):
+    """quantity: that of a text such as `500m`."""
+
+    value: Any
+    quantity: Quantity | None
+
+
+def _key(value: Any) -> _Key:
+    if isinstance(value, str):
         with suppress(QuantityError):
-            left, right = Quantity(left), Quantity(right)
-    return bool(left > right) - bool(left < right)
+            return _Key(value, Quantity(value))
+    return _Key(value, None)
+
+
+def _less(left: _Key | None, right: _Key | None) -> bool:
+    """None: the object lacks the field."""
+    if left is None or right is None:
+        return left is None
+    if left.value is None or right.value is None:
+        return right.value is not None
+    if type(left.value) is not type(right.value) or isinstance(left.value, bool | dict | list):
+        raise CommandError(f"unsortable type: {type(left.value).__name__}")
+    if left.quantity is not None and right.quantity is not None:
+        return left.quantity < right.quantity
+    return bool(left.value < right.value)

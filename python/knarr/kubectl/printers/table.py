@@ -5,6 +5,7 @@ Source: cli-runtime `pkg/printers/tableprinter.go`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from knarr.kits.gofmt import plain
@@ -40,6 +41,13 @@ class Rows:
 
     def text(self, table: Object, event: str = "") -> str:
         """The lines of a table. Later tables may lack the columns; they are those of the first."""
+        return self._table.lines(self._rows(table, event))
+
+    def aligned(self, tables: Iterable[Object]) -> str:
+        """The lines of several tables, such as the pages of a list, with the same column widths."""
+        return self._table.lines(row for table in tables for row in self._rows(table, ""))
+
+    def _rows(self, table: Object, event: str) -> list[list[str]]:
         flags = self._flags
         self._columns = table.get("columnDefinitions") or self._columns
         wanted = [at for at, column in enumerate(self._columns) if flags.output == "wide" or not column.get("priority")]
@@ -51,7 +59,7 @@ class Rows:
             head += [label.rpartition("/")[2].upper() for label in flags.label_columns]
             rows.insert(0, head + (["LABELS"] if flags.show_labels else []))
         self._headed = self._headed or bool(rows)
-        return self._table.lines(rows)
+        return rows
 
     def _row(self, row: Object, wanted: list[int], event: str) -> list[str]:
         meta = (row.get("object") or {}).get("metadata") or {}
