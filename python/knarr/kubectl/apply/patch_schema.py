@@ -8,10 +8,13 @@ import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
-from importlib import resources
+from pathlib import Path
 from typing import Any
 
 from knarr.kubectl.errors import CommandError
+
+# Found by its path, because importing knarr.api would add a quarter to the time of `apply`.
+_TABLE = Path(__file__).parents[2] / "api" / "_tables" / "types.json.zz"
 
 
 class UnknownField(CommandError):
@@ -64,6 +67,6 @@ def schema(api_version: str, kind: str) -> Schema | None:
 
 @cache
 def _table() -> Sequence[Mapping[str, Any]]:
-    packed = resources.files("knarr.api").joinpath("_tables", "types.json.zz").read_bytes()
+    packed = _TABLE.read_bytes()
     types: Sequence[Mapping[str, Any]] = json.loads(zlib.decompress(packed))["types"]
     return types
