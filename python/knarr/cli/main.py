@@ -7,18 +7,24 @@ Imports only what every command needs: `knarr get pods` should take no longer th
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import sys
 from pathlib import Path
 
-from knarr import kubectl
 from knarr.cli.verbs import verb_names
-from knarr.kubectl import plugins
+
+#: Most of kubectl's commands end before they have allocated so many objects, so the collector never runs.
+_ALLOCATIONS_BETWEEN_COLLECTIONS = 200_000
 
 
 def main() -> None:
     """Entry point of the script `knarr`."""
+    usual_thresholds = gc.get_threshold()
+    gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
+    from knarr import kubectl
+
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
     if arguments[:1] == ["help"]:
@@ -30,8 +36,11 @@ def main() -> None:
     if name.startswith("kubectl") or _is_for_kubectl(arguments):
         write_utf8()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
-        sys.exit(kubectl.main(arguments, name, local_kubeconfig, others))
+        code = kubectl.main(arguments, name, local_kubeconfig, others)
+        gc.freeze()  # otherwise the interpreter collects several times while it exits
+        sys.exit(code)
 
+    gc.set_threshold(*usual_thresholds)
     from knarr.cli.root import root
     from knarr.cluster.refusal import Refusal, refused_by_machine
 
@@ -46,9 +55,12 @@ def main() -> None:
 
 
 def _is_for_kubectl(arguments: list[str]) -> bool:
-    """One of its commands or plugins. knarr's own commands win over a plugin."""
+    """One of its commands, aliases or plugins. knarr's own commands win over the last two."""
+    from knarr import kubectl
+    from knarr.kubectl import plugins
+
     return kubectl.is_command(arguments) or (
-        not {*arguments[:1]} & {*verb_names()} and plugins.find(arguments) is not None
+        not {*arguments[:1]} & {*verb_names()} and (kubectl.is_alias(arguments) or plugins.find(arguments) is not None)
     )
 
 

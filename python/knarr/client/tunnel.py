@@ -6,12 +6,14 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import socket
 import ssl
 import subprocess
 from base64 import b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from math import ceil
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any, Final, NamedTuple
@@ -20,6 +22,7 @@ from urllib.parse import urlsplit
 from knarr.client.kubeconfig import ConfigError, Connection
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
+_KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
 #: Headers that concern one connection only, and those that are written anew.
 _DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
@@ -63,12 +66,14 @@ async def read_head(reader: asyncio.StreamReader) -> Head:
 
 
 class Tunnel:
-    def __init__(self, connection: Connection) -> None:
-        """Raises ConfigError for a server that can only be reached through a proxy."""
+    def __init__(self, connection: Connection, *, keepalive_seconds: float = 0.0) -> None:
+        """keepalive_seconds: between TCP keep-alive probes, if positive.
+        Raises ConfigError for a server that can only be reached through a proxy."""
         if connection.proxy:
             proxy = connection.proxy.rpartition("@")[2]
             raise ConfigError(f"the server is behind the proxy {proxy}, and this command connects only directly")
         self._connection = connection
+        self._keepalive_seconds = min(ceil(keepalive_seconds), _KEEPALIVE_SECONDS_MAX)
         self._server = urlsplit(connection.servers[0])
         self._login: _Login | None = None
         self._turn = asyncio.Lock()  # a plugin that asks for a password must not run twice
@@ -93,6 +98,11 @@ class Tunnel:
             ssl=self._context(login.certificate) if secure else None,
             server_hostname=(self._connection.server_name or self._server.hostname) if secure else None,
         )
+        if self._keepalive_seconds > 0:
+            tcp = writer.get_extra_info("socket")
+            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
+                tcp.setsockopt(socket.IPPROTO_TCP, option, self._keepalive_seconds)
         headers = list(self._connection.headers)
         if login.token:
             headers.append(("Authorization", f"Bearer {login.token}"))

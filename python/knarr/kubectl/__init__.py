@@ -7,6 +7,6 @@ Start reading at main.py. Each command is one file in commands/; get.py is an ex
 resource/builder.py finds out which objects the command line is about, and printers/output.py prints them.
 """
 
-from knarr.kubectl.main import is_command, main
+from knarr.kubectl.main import is_alias, is_command, main
 
-__all__ = ["is_command", "main"]
+__all__ = ["is_alias", "is_command", "main"]

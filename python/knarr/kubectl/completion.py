@@ -27,6 +27,11 @@ _FORMATS: Final = ["json", "yaml", "name", "wide", "jsonpath=", "go-template=", 
 _FILE_FLAGS: Final = (
     "filename",
     "kubeconfig",
+    "kuberc",
+    "kustomize",
+    "custom",
+    "from-file",
+    "from-env-file",
     "certificate-authority",
     "client-certificate",
     "client-key",
@@ -105,7 +110,7 @@ def _words(session: Session, command: str, line: Line, current: str) -> Words:
     if group == "config" and name in _ENTRIES:
         return [] if line.words else _entries(session, _ENTRIES[name])
     if command == "completion":
-        return [] if line.words else [(shell, "") for shell in ("bash", "fish", "zsh")]
+        return [] if line.words else [(shell, "") for shell in ("bash", "fish", "powershell", "zsh")]
     if command == "explain":
         return [] if line.words else _kinds(session)
     if command not in _OBJECTS:

@@ -30,8 +30,8 @@ class UsageError(CommandError):
     """The command line makes no sense."""
 
 
-class NoSuchKind(CommandError):
-    """The server does not have a kind. Some commands report it without `error: `, as kubectl does."""
+class Unprefixed(CommandError):
+    """kubectl reports it without `error: `."""
 
 
 class Exit(Exception):
@@ -58,11 +58,11 @@ def raise_all(errors: Sequence[Exception]) -> None:
 def text(error: Exception) -> str:
     """What the user sees. Source: kubectl `pkg/cmd/util/helpers.go`, checkErr."""
     if isinstance(error, Several):
-        return "\n".join(_one(each) for each in error.errors)
+        return "".join(f"{_one(each)}\n" for each in error.errors)
     if isinstance(error, Invalid):
         return _invalid(error)
     said = _one(error)
-    prefixed = isinstance(error, ApiError | NoSuchKind) or said.startswith("error: ")
+    prefixed = isinstance(error, ApiError | Unprefixed) or said.startswith("error: ")
     return said if prefixed else f"error: {said}"
 
 
@@ -84,8 +84,13 @@ def _one(error: Exception) -> str:
         case ApiError():
             return f"Error from server: {error.message}"
         case OSError() if error.filename:
-            return f"open {error.filename}: {(error.strerror or '').lower()}"
+            return open_failure(error)
     return str(error)
+
+
+def open_failure(error: OSError) -> str:
+    """In Go's words."""
+    return f"open {error.filename}: {(error.strerror or '').lower()}"
 
 
 def _invalid(error: Invalid) -> str:

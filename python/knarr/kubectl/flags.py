@@ -25,7 +25,7 @@ class Flag:
     default: its type says how a value is read: str, bool, int, float (a duration in seconds, given as `1m30s`), or a
     tuple of str, for which the flag may be repeated. commas: one value of such a flag may have several parts. bare: the
     value if the flag has none (`--cascade`); then a value must follow a `=`. A bool's is True. required: the command
-    refuses to run without it.
+    refuses to run without it. unsupported: why any value but the default is rejected.
     """
 
     name: str
@@ -35,6 +35,7 @@ class Flag:
     commas: bool = False
     bare: str | bool | None = None
     required: bool = False
+    unsupported: str = ""
 
     @property
     def value_is_optional(self) -> bool:
@@ -99,7 +100,10 @@ class Flags:
         return name in self._given
 
     def set(self, flag: Flag, text: str) -> None:
+        """Raises ValueError."""
         value = flag.read(text)
+        if flag.unsupported and value != flag.default:
+            raise ValueError(f"not supported: {flag.unsupported}")
         if isinstance(value, tuple) and flag.name in self._given:
             value = self._values[flag.name] + value
         self._values[flag.name] = value

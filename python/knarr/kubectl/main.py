@@ -7,20 +7,20 @@ from __future__ import annotations
 
 import importlib
 import os
-import pkgutil
 import signal
 import sys
 from collections.abc import Mapping, Sequence
+from functools import cache
 from types import ModuleType
 from typing import Final
 
 from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
-from knarr.kubectl import commands, plugins
+from knarr.kubectl import commands, kuberc, plugins
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, Several, UsageError, text
 from knarr.kubectl.flags import Flag, parse
-from knarr.kubectl.help import explain, suggestions
+from knarr.kubectl.help import KUBECTL_ORDER, explain, suggestions
 from knarr.kubectl.session import GLOBAL, Fallback, Session
 
 _COMPLETE: Final = "__complete"
@@ -29,14 +29,38 @@ _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
 
 def names(package: ModuleType = commands) -> list[str]:
     """The commands in a package, as the user types them."""
-    found = (module.name for module in pkgutil.iter_modules(package.__path__))
-    return sorted(name.strip("_").replace("_", "-") for name in found)
+    return sorted(_module_names(package))
+
+
+@cache
+def _module_names(package: ModuleType) -> Mapping[str, str]:
+    """The module of each command. pkgutil would need several milliseconds for this."""
+    entries = [entry for entry in os.scandir(package.__path__[0]) if not entry.name.startswith((".", "__"))]
+    found = (entry.name.removesuffix(".py") for entry in entries if entry.name.endswith(".py") or _is_package(entry))
+    return {_command_name(module): module for module in found}
+
+
+def _is_package(entry: os.DirEntry[str]) -> bool:
+    return entry.is_dir() and os.path.exists(os.path.join(entry, "__init__.py"))
+
+
+def _command_name(module: str) -> str:
+    return module.strip("_").replace("_", "-")
 
 
 def is_command(arguments: Sequence[str]) -> bool:
     """Whether the first word that is not a flag is one of kubectl's commands."""
     at = _command_at(arguments, commands)
     return at is not None and arguments[at] in (*names(), _COMPLETE)
+
+
+def is_alias(arguments: Sequence[str]) -> bool:
+    """Whether the first word that is not a flag is an alias from the user's kuberc."""
+    at = _command_at(arguments, commands)
+    try:
+        return at is not None and arguments[at] in kuberc.load(arguments, quiet=True).aliases
+    except (CommandError, OSError):
+        return True  # `main` reports it
 
 
 def main(
@@ -69,6 +93,8 @@ def main(
 def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
     if arguments[:1] == ["help"]:
         arguments = [*arguments[1:], "--help"]
+    preferences = kuberc.load(arguments)
+    alias = _expand_alias(arguments, preferences)
     names_, command, package = _taken(arguments)
     path = [program, *names_]
     unknown = _command_at(arguments, package, command.flags if command else ())
@@ -84,6 +110,7 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
     line = parse([*command.flags, *GLOBAL, _HELP], arguments, command=" ".join(path))
     if line.flags.help:
         return _explain(path, command, package)
+    kuberc.set_defaults(line, [*command.flags, *GLOBAL], alias.options if alias else _defaults(preferences, names_))
     line.check_required(command.flags)
     if "kustomize" in line.flags and line.flags.kustomize:
         from knarr.kubectl.resource.builder import use_kustomization
@@ -99,6 +126,28 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
     session.check_warnings()
 
 
+def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kuberc.Alias | None:
+    """Replace an alias in the arguments by what it stands for. No alias hides a command."""
+    at = _command_at(arguments, commands) if preferences.aliases else None
+    if at is None or arguments[at] in names() or (alias := preferences.aliases.get(arguments[at])) is None:
+        return None
+    if not _taken(alias.command.split())[0]:
+        raise UsageError(f'command "{alias.command}" not found to set alias "{arguments[at]}"')
+    arguments[at:] = [*alias.command.split(), *alias.before, *arguments[at + 1 :], *alias.after]
+    return alias
+
+
+def _defaults(preferences: kuberc.Preferences, path: list[str]) -> kuberc.Options:
+    options: list[tuple[str, str]] = []
+    for command, defaults in preferences.defaults:
+        words = command.split()
+        if not {*words[:1]} & {*names()}:
+            print(f'Warning: command "{command}" not found to set kuberc override', file=sys.stderr)
+        elif words[0] == path[0] and _taken(words)[0] == path:
+            options += defaults
+    return options
+
+
 def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType | None]:
     """Take the words of the command out of the arguments: `rollout`, `status`. Also returns the package with its own
     commands, if it may have some."""
@@ -109,7 +158,8 @@ def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType 
         if module is None:
             break
         command = module.COMMAND
-        path.append(arguments.pop(at))
+        del arguments[at]
+        path.append(_command_name(module.__name__.rpartition(".")[2]))
         package = module if hasattr(module, "__path__") else None
     return path, command, package
 
@@ -168,17 +218,13 @@ def _find(package: ModuleType, word: str) -> ModuleType | None:
 
 
 def _module(package: ModuleType, name: str) -> ModuleType:
-    file = name.replace("-", "_")
-    for module in pkgutil.iter_modules(package.__path__):
-        if module.name.strip("_") == file:
-            return importlib.import_module(f"{package.__name__}.{module.name}")
-    raise AssertionError(f"{package.__name__} has no {name}")
+    return importlib.import_module(f"{package.__name__}.{_module_names(package)[name]}")
 
 
 def _unknown(word: str, path: list[str], package: ModuleType) -> UsageError:
     if len(path) > 1:
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
-    near = suggestions(word, names(package))
+    near = sorted(suggestions(word, names(package)), key=KUBECTL_ORDER.index)
     hint = "".join(f"\n\t{name}" for name in near)
     said = f'unknown command "{word}" for "{" ".join(path)}"'
     return UsageError(f"{said}\n\nDid you mean this?{hint}\n" if near else said)

@@ -16,9 +16,10 @@ from knarr.client.discovery import Served, discover, named
 from knarr.client.errors import ApiError, of_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import impersonating
-from knarr.client.kubeconfig import Connection, NoContextError, NoKubeconfigError, connect
+from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
+from knarr.client.kubeconfig_file import read
 from knarr.client.wire import Blocking, Wire, each, finish, lines
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, Unprefixed
 from knarr.kubectl.flags import Flag, Flags
 from knarr.values import duration_seconds
 
@@ -55,6 +56,11 @@ GLOBAL: Final = (
     Flag("v", "From 6 on, log each request to standard error.", default=0, short="v"),
     Flag("warnings-as-errors", "Fail if the server sends a warning.", default=False),
     Flag("match-server-version", f"Fail unless the server's version is {VERSION}.", default=False),
+    Flag("kuberc", "The file with aliases and default flags, instead of ~/.kube/kuberc."),
+    Flag("profile", "Only none is supported.", "none", unsupported="it profiles programs that are written in Go"),
+    Flag("profile-output", "Has no effect: no profile is written.", "profile.pprof"),
+    Flag("vmodule", "Not supported.", unsupported="it names kubectl's source files; use -v=6"),
+    Flag("log-flush-frequency", "Has no effect: each line is written at once.", default=5.0),
     Flag("cache-dir", "Has no effect: nothing is cached."),
     Flag("disable-compression", "Has no effect: responses are never compressed.", default=False),
 )
@@ -123,6 +129,9 @@ class Session:
                 raise
             else:
                 found = connect(own)
+        except ConfigError:
+            self._check_flags_of_kubeconfig()
+            raise
         if flags.token:
             found = found.with_token(flags.token)
         found = self._with_credentials(found)
@@ -134,6 +143,15 @@ class Session:
             ca=b"" if flags.insecure_skip_tls_verify else found.ca,
             headers=impersonating(found.headers, flags.as_, flags.as_uid, flags.as_group),
         )
+
+    def _check_flags_of_kubeconfig(self) -> None:
+        """Raises CommandError in kubectl's words, if --kubeconfig or --context names something that is missing."""
+        file, context = self.flags.kubeconfig, self.flags.context
+        if file and not os.path.exists(file):
+            raise CommandError(f"stat {file}: no such file or directory")
+        entries = (entry for path in self.kubeconfigs if path.exists() for entry in read(path).get("contexts") or ())
+        if context and all(entry.get("name") != context for entry in entries):
+            raise Unprefixed(f"Error in configuration: context was not found for specified context: {context}")
 
     def _global(self, name: str) -> Any:
         """The value of a global flag. A command's own flag may hide it, as in `create rolebinding --user`."""

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from knarr.kubectl.flags import parse
-from knarr.kubectl.help import EXAMPLES
-from knarr.kubectl.main import _taken
+from knarr.kubectl.help import EXAMPLES, KUBECTL_ORDER
+from knarr.kubectl.main import _taken, names
 from knarr.kubectl.session import GLOBAL
 
 BIN = Path(sys.executable).parent
@@ -42,6 +42,10 @@ def test_help_explains_both_kinds_of_commands() -> None:
 @pytest.mark.parametrize(("typed", "meant"), [("gte", "get"), ("log", "logs"), ("stauts", "status")])
 def test_a_typo_gets_a_suggestion(typed: str, meant: str) -> None:
     assert f"Did you mean {meant}" in shell(f"knarr {typed}")
+
+
+def test_every_command_has_a_place_among_the_suggestions() -> None:
+    assert sorted(KUBECTL_ORDER) == names()
 
 
 @pytest.mark.parametrize(

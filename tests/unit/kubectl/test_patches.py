@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -19,8 +20,9 @@ from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
 from knarr.kubectl.apply import create_patch as patches
 from knarr.kubectl.apply.patch_schema import Schema, schema
-from knarr.kubectl.apply.patcher import change, difference
+from knarr.kubectl.apply.patcher import Update, change, difference
 from knarr.kubectl.errors import CommandError
+from knarr.kubectl.resource.mutation import with_configuration
 from knarr.kubectl.session import Place
 from knarr.values import apply_patch
 
@@ -232,3 +234,34 @@ def test_a_field_of_a_newer_server_needs_a_merge_patch() -> None:
     assert change(place, old, new) == ("merge", new)
     assert difference(place, new, old) == ("merge", new)
     assert change(place, old, old | {"kind": "Pod"}) == ("strategic", {"kind": "Pod"})
+
+
+def pod(images: dict[str, str], **labels: str) -> Object:
+    containers = [{"name": name, "image": image} for name, image in images.items()]
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"labels": labels}, "spec": {"containers": containers}}
+
+
+@pytest.mark.parametrize(
+    ("desired", "live", "field"),
+    [
+        (pod({"a": "2", "b": "1"}, k="1"), pod({"a": "1", "b": "3"}, k="1"), ".spec.containers[name=b].image"),
+        (pod({"a": "1"}, k="1"), pod({"a": "1", "b": "3"}, k="1"), ".spec.containers[name=b]"),
+        (pod({"a": "1", "b": "1"}, k="1"), pod({"a": "1", "b": "1"}), ".metadata.labels.k"),
+        (pod({"a": "2", "b": "1"}, k="2"), pod({"a": "1", "b": "1", "c": "1"}, k="1", other="1"), ""),
+        (pod({"a": "2", "b": "1"}, k="1"), pod({"a": "2", "b": "1"}, k="1"), ""),
+    ],
+)
+def test_apply_without_overwrite_fails_only_for_fields_that_others_changed(desired, live, field):
+    applied = with_configuration(pod({"a": "1", "b": "1"}, k="1"))["metadata"]["annotations"]
+    live["metadata"] |= {"annotations": applied, "resourceVersion": "7"}
+    place = Place(Served(Resource("", "v1", "pods", "Pod"), (), frozenset(), frozenset(), True), "here", "web")
+    session = Mock()
+    update = Update(session, place, with_configuration(desired), {}, overwrite=False)
+    if field:
+        with pytest.raises(CommandError) as raised:
+            update.send(live)
+        assert str(raised.value).endswith(f"since the last apply: {field}")
+        session.patch.assert_not_called()
+    else:
+        update.send(live)
+        assert session.patch.call_args.args[2]["metadata"]["resourceVersion"] == "7"

@@ -4,6 +4,7 @@ and clients that try to get past."""
 from __future__ import annotations
 
 import asyncio
+import socket
 from contextlib import suppress
 
 import pytest
@@ -95,3 +96,16 @@ def test_patterns_are_checked() -> None:
 def test_a_server_behind_a_proxy_is_rejected_without_showing_the_password() -> None:
     with pytest.raises(ConfigError, match=r"^the server is behind the proxy gate:3128, and"):
         Tunnel(Connection(("https://api",), proxy="http://user:secret@gate:3128"))
+
+
+def test_keepalive_sets_the_time_between_tcp_probes():
+    async def options(port):
+        _, writer, _ = await Tunnel(Connection((f"http://127.0.0.1:{port}",)), keepalive_seconds=7).open()
+        get = writer.get_extra_info("socket").getsockopt
+        found = get(socket.SOL_SOCKET, socket.SO_KEEPALIVE), get(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
+        writer.close()
+        await writer.wait_closed()
+        return found
+
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        assert asyncio.run(options(server.getsockname()[1])) == (1, 7)

@@ -17,7 +17,8 @@ Sources: apimachinery `strategicpatch/patch.go` and `jsonmergepatch/patch.go`; e
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import product
 from typing import Any, Final, NamedTuple
 
 from knarr.kubectl.apply.patch_schema import Rule, Schema, UnknownField
@@ -238,6 +239,30 @@ def _without_nulls(patch: Object) -> Object:
         elif value is not None:
             kept[name] = value
     return kept
+
+
+# ---- both ----
+
+
+def conflicts(schema: Schema | None, left: Object, right: Object, path: str = "") -> Iterator[str]:
+    """The fields that two patches change in different ways. schema None: no list is merged."""
+    if left.get(_DIRECTIVE) != right.get(_DIRECTIVE):
+        yield path
+        return
+    for name in sorted(name for name in left.keys() & right.keys() if not name.startswith("$")):
+        ours, theirs = left[name], right[name]
+        try:
+            inner, rule = schema.field(name) if schema else (None, Rule())
+        except UnknownField:
+            inner, rule = None, Rule()
+        if isinstance(ours, dict) and isinstance(theirs, dict):
+            yield from conflicts(inner, ours, theirs, f"{path}.{name}")
+        elif isinstance(ours, list) and isinstance(theirs, list) and rule.strategy == "merge":
+            for item, other in product(ours, theirs) if rule.key else ():
+                if item[rule.key] == other[rule.key]:
+                    yield from conflicts(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
+        elif not same(ours, theirs):
+            yield f"{path}.{name}"
 
 
 def same(left: Any, right: Any) -> bool:

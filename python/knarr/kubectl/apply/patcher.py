@@ -12,10 +12,10 @@ from typing import Final
 
 from knarr.client.errors import Conflict
 from knarr.codec import JsonError, json_loads
-from knarr.kubectl.apply.create_patch import merge, merge_apply, strategic, strategic_apply
+from knarr.kubectl.apply.create_patch import conflicts, merge, merge_apply, strategic, strategic_apply
 from knarr.kubectl.apply.patch_schema import Schema, UnknownField, schema
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.mutation import last_applied
+from knarr.kubectl.resource.mutation import last_applied, unannotated
 from knarr.kubectl.session import Object, Place, Session
 
 _RETRIES: Final = 5
@@ -24,13 +24,14 @@ _RETRIES: Final = 5
 @dataclass
 class Update:
     """The change of one object. wanted: its new configuration. query: the parameters of the request. patch: what was
-    sent last; empty if nothing had to change."""
+    sent last; empty if nothing had to change. overwrite: whether it may change what others have changed."""
 
     session: Session
     place: Place
     wanted: Object
     query: Mapping[str, str]
     patch: Object = field(default_factory=dict)
+    overwrite: bool = True
 
     def send(self, live: Object, *, locked: bool = False) -> Object:
         """Returns the new state. locked: refuse if somebody else has changed the object since `live`; otherwise, try
@@ -42,7 +43,9 @@ class Update:
             how, self.patch = difference(self.place, self.wanted, live)
             if not self.patch:
                 return live
-            if locked:
+            if not self.overwrite:
+                _check_conflicts(self.place, self.patch, live)
+            if locked or not self.overwrite:
                 version = live["metadata"]["resourceVersion"]
                 self.patch["metadata"] = (self.patch.get("metadata") or {}) | {"resourceVersion": version}
             try:
@@ -51,6 +54,14 @@ class Update:
                 if locked or attempt == _RETRIES:
                     raise
         raise AssertionError("the last attempt returns or raises")
+
+
+def _check_conflicts(place: Place, patch: Object, live: Object) -> None:
+    """Raises CommandError if the patch changes a field that somebody has changed since the last apply."""
+    _, theirs = change(place, json_loads(last_applied(live) or "{}"), unannotated(live))
+    resource = place.served.resource
+    if fields := ", ".join(conflicts(schema(resource.api_version, resource.kind), patch, theirs)):
+        raise CommandError(f"--overwrite is false, and the patch conflicts with changes since the last apply: {fields}")
 
 
 def difference(place: Place, wanted: Object, live: Object) -> tuple[str, Object]:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from knarr.client.discovery import named
-from knarr.kubectl.errors import CommandError, NoSuchKind
+from knarr.kubectl.errors import CommandError, Unprefixed
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
 
@@ -81,7 +81,7 @@ def check(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) ->
                 raise CommandError(f"can not perform '{verb}' on '{target.resource}' in group '{target.group}'")
         if not target.known and not special:
             where = f' in group "{target.group}"' if target.group else ""
-            raise NoSuchKind(f'the server doesn\'t have a resource type "{target.resource}"{where}')
+            raise Unprefixed(f'the server doesn\'t have a resource type "{target.resource}"{where}')
 
 
 def rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:

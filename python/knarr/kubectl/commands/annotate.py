@@ -11,7 +11,7 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource.builder import Item, documents, for_each
 from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
-from knarr.kubectl.resource.mutation import field_manager, query
+from knarr.kubectl.resource.mutation import field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
 #: Says why a Deployment has changed, so a new value is expected.
@@ -51,6 +51,7 @@ def _annotate(session: Session, line: Line) -> None:
     def changed(item: Object) -> Object:
         if not flags.overwrite:
             _check_kept(item, changes.set)
+        item = record_cause(session, item | {"metadata": dict(item["metadata"])})
         return changes.applied(item, "annotations", flags.resource_version)
 
     if flags.local:

@@ -13,7 +13,7 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import create, draft, metadata
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 
 _SCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler")
@@ -86,6 +86,7 @@ COMMAND = Command(
         *FILES,
         DRY_RUN,
         SAVE_CONFIG,
+        RECORD,
         field_manager("kubectl-autoscale"),
         Flag("min", "The least number of pods. Negative: the server decides.", default=-1),
         Flag("max", "The greatest number of pods.", default=-1, required=True),

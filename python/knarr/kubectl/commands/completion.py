@@ -79,7 +79,29 @@ end
 complete -c NAME -f -a '(__NAME_complete)'
 """
 
-_SCRIPTS: Final = {"bash": _BASH, "fish": _FISH, "zsh": _ZSH}
+_POWERSHELL: Final = r"""# PowerShell completion for NAME.
+# To load it: NAME completion powershell | Out-String | Invoke-Expression
+
+# For an alias: Register-ArgumentCompleter -Native -CommandName k -ScriptBlock $__NAMECompleterBlock
+$__NAMECompleterBlock = {
+    param($current, $command, $cursor)
+    $words = @($command.CommandElements | Select-Object -Skip 1 |
+        Where-Object { $_.Extent.EndOffset -lt $cursor } | ForEach-Object { $_.Extent.Text })
+    # Before version 7.3, PowerShell drops an empty argument unless it has quotes of its own.
+    $last = if ($current -eq '' -and $PSNativeCommandArgumentPassing -in $null, 'Legacy') { '""' } else { $current }
+    $lines = @(& NAME __complete @words $last 2> $null)
+    foreach ($line in $lines | Select-Object -SkipLast 1) {
+        $word, $about = $line.Split("`t", 2)
+        [System.Management.Automation.CompletionResult]::new($word, $word, 'ParameterValue', "$about ")
+    }
+    # Without any result, PowerShell offers files.
+    if ($lines.Count -eq 1 -and $lines[0] -ne ':0') { '' }
+}
+
+Register-ArgumentCompleter -Native -CommandName NAME -ScriptBlock $__NAMECompleterBlock
+"""
+
+_SCRIPTS: Final = {"bash": _BASH, "fish": _FISH, "powershell": _POWERSHELL, "zsh": _ZSH}
 
 
 def _completion(session: Session, line: Line) -> None:
@@ -94,5 +116,5 @@ def _completion(session: Session, line: Line) -> None:
 
 
 COMMAND = Command(
-    usage="bash | zsh | fish", help="Print a script that lets a shell complete commands.", run=_completion
+    usage="bash | zsh | fish | powershell", help="Print a script that lets a shell complete commands.", run=_completion
 )

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Final
 
+from knarr.client.documents import documents
 from knarr.client.errors import NotFound
 from knarr.client.workloads import container_named
 from knarr.kits.references import is_reference
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, UsageError
+from knarr.kubectl.errors import CommandError, UsageError, open_failure
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.debug import PROFILES, Wanted, copied, ephemeral, may_lack_rights, node_pod
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
@@ -64,7 +66,23 @@ def _wanted(flags: Flags, command: list[str]) -> Wanted:
         keep=frozenset(name for name in _KEEP if getattr(flags, f"keep_{name}")),
         share_processes=flags.share_processes if flags.is_given("share-processes") else None,
         same_node=flags.same_node,
+        custom=_custom(flags.custom) if flags.custom else {},
     )
+
+
+def _custom(file: str) -> Object:
+    """The part of a container in the file of --custom. Raises CommandError."""
+    try:
+        fields: object = next(documents(Path(file).read_bytes()), {})
+    except OSError as error:
+        raise CommandError(f"must pass a container spec json file for custom profile: {open_failure(error)}") from None
+    except ValueError as error:
+        raise CommandError(f"{file} does not contain a valid container spec: {error}") from None
+    if not isinstance(fields, dict):
+        raise CommandError(f"{file} does not contain a valid container spec: it must be a mapping")
+    if any(fields.get(name) for name in ("name", "command", "image", "lifecycle", "volumeDevices")):
+        raise CommandError("name, command, image, lifecycle and volume devices are not modifiable via custom profile")
+    return fields
 
 
 def _pairs(flag: str, given: Iterable[str]) -> dict[str, str]:
@@ -183,7 +201,8 @@ def _warn_of_user(session: Session, pod: Object, container: Object) -> None:
     if may_lack_rights(pod, container):
         session.warn(
             "Warning: Non-root user is configured for the entire target Pod, and some capabilities granted by debug "
-            "profile may not work."
+            'profile may not work. Please consider using "--custom" with a custom profile that specifies '
+            '"securityContext.runAsUser: 0".'
         )
 
 
@@ -222,6 +241,7 @@ COMMAND = Command(
         Flag("attach", "Connect to the container when it runs. The default with -i.", default=False),
         Flag("target", "The container whose processes the new one shall see."),
         Flag("profile", f"The rights of the container: {', '.join(PROFILES)}.", "legacy"),
+        Flag("custom", "A JSON or YAML file with fields of a container, which are added to the profile."),
         Flag("arguments-only", "What follows -- are arguments, not a command.", default=False),
         Flag("env", "Environment variables, as NAME=VALUE.", default=(), commas=True),
         Flag("image-pull-policy", "Always, IfNotPresent or Never."),

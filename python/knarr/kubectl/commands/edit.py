@@ -11,12 +11,14 @@ from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.editor import CHANGED, LINE_ENDINGS, edit, without_managed_fields
 from knarr.kubectl.resource.mutation import (
+    RECORD,
     SAVE_CONFIG,
     SUBRESOURCE,
     VALIDATE,
     compact,
     field_manager,
     query,
+    record_cause,
     with_configuration,
 )
 from knarr.kubectl.session import Object, Session
@@ -33,7 +35,7 @@ def _edit(session: Session, line: Line) -> None:
             new = with_configuration(new)
         if same(old, new):
             return printer(session, "skipped")(new)
-        how, patch = change(item.place, old, new)
+        how, patch = change(item.place, old, record_cause(session, new))
         if "apiVersion" in patch or "kind" in patch or "name" in (patch.get("metadata") or {}):
             raise CommandError(CHANGED)
         if flags.output_patch:
@@ -55,6 +57,7 @@ COMMAND = Command(
         *FILES,
         VALIDATE,
         LINE_ENDINGS,
+        RECORD,
         SAVE_CONFIG,
         SUBRESOURCE,
         field_manager("kubectl-edit"),

@@ -20,7 +20,7 @@ from knarr.kubectl.generators.objects import (
 )
 from knarr.kubectl.printers.output import DRY_RUN, PRINT
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 
 _KINDS: Final = {
@@ -139,6 +139,7 @@ COMMAND = Command(
         *FILES,
         DRY_RUN,
         SAVE_CONFIG,
+        RECORD,
         field_manager("kubectl-expose"),
         Flag("port", "The service's port. By default those of the containers."),
         Flag("target-port", "The number or name of the containers' port. By default the same."),

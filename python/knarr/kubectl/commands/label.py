@@ -12,7 +12,7 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource.builder import Item, documents, for_each
 from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
-from knarr.kubectl.resource.mutation import compact, field_manager, query
+from knarr.kubectl.resource.mutation import compact, field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
 _VALUE: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
@@ -52,7 +52,7 @@ def _label(session: Session, line: Line) -> None:
             _check_kept(item, changes.set)
         if flags.resource_version:
             item = unversioned(item)
-        return item, changes.applied(item, "labels", flags.resource_version)
+        return item, record_cause(session, changes.applied(item, "labels", flags.resource_version))
 
     if flags.local:
         for _, item in documents(session, flags):

@@ -11,12 +11,12 @@ from knarr.client.http import PATCH_TYPES
 from knarr.codec import JsonError, YamlError, json_loads
 from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, open_failure, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
 from knarr.kubectl.resource.local_patch import patched
-from knarr.kubectl.resource.mutation import SUBRESOURCE, field_manager, query
+from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, query
 from knarr.kubectl.session import Object, Session
 
 _TYPES = ("json", "merge", "strategic")
@@ -39,7 +39,7 @@ def _patch(session: Session, line: Line) -> None:
             resource = item.place.served.resource
             kind = f"{resource.group}/{resource.version}, Kind={resource.kind}"
             raise CommandError(f"{PATCH_TYPES[how]} is not supported by {kind}: {error.message}") from None
-        show(item.object, result)
+        show(item.object, patch_cause(session, item.place, params) or result)
 
     def work_locally(item: Object) -> None:
         show(item, _locally(item, how, body))
@@ -86,8 +86,7 @@ def _body(session: Session, flags: Flags) -> Any:
     try:
         text = to_utf8(session.read_file(flags.patch_file) if flags.patch_file else flags.patch)
     except OSError as error:
-        why = f"open {flags.patch_file}: {(error.strerror or '').lower()}"
-        raise CommandError(f"unable to read patch file: {why}") from None
+        raise CommandError(f"unable to read patch file: {open_failure(error)}") from None
     if text.lstrip().startswith(b"{"):
         return text
     try:
@@ -119,6 +118,7 @@ COMMAND = Command(
         *FILES,
         SUBRESOURCE,
         DRY_RUN,
+        RECORD,
         field_manager("kubectl-patch"),
         Flag("local", "Patch the objects in the files and print them, without a server.", default=False),
     ),

@@ -10,6 +10,8 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
 
+_KEEPALIVE_SECONDS = 15.0  # Go's default, which kubectl gets for 0
+
 
 def _proxy(session: Session, line: Line) -> None:
     import asyncio
@@ -37,7 +39,7 @@ def _proxy(session: Session, line: Line) -> None:
         sys.stdout.flush()
 
     async def serve() -> None:
-        upstream = Tunnel(session.connection)
+        upstream = Tunnel(session.connection, keepalive_seconds=flags.keepalive or _KEEPALIVE_SECONDS)
         server = Server(
             upstream,
             None if flags.disable_filter else accepted,
@@ -71,6 +73,7 @@ COMMAND = Command(
         Flag("reject-paths", "Paths that are refused all the same.", "^/api/.*/pods/.*/exec,^/api/.*/pods/.*/attach"),
         Flag("reject-methods", "Methods that are refused.", "^$"),
         Flag("disable-filter", "Let everything through. Dangerous.", default=False),
+        Flag("keepalive", "The time between TCP keep-alive probes to the server. 0: 15s. Negative: none.", default=0.0),
         Flag("append-server-path", "Put the path of the server's URL before each request's.", default=False),
     ),
 )

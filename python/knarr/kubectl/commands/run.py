@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from typing import Final
 
 from knarr.client.protocol import Resource
@@ -12,7 +13,9 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import OVERRIDES, SERVICES, draft, made_printer, metadata, overridden, pairs, send
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
-from knarr.kubectl.resource.mutation import SAVE_CONFIG, field_manager
+from knarr.kubectl.resource.builder import FILES
+from knarr.kubectl.resource.delete import CASCADE, DELETE, propagation
+from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout
 from knarr.values import variable
@@ -28,10 +31,18 @@ _IMAGE: Final = re.compile(
     r"(?:@[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,})?",
     re.ASCII,
 )
+#: kubectl accepts these flags of `delete` here, and ignores them.
+_IGNORED: Final = (
+    *FILES,
+    *(flag for flag in DELETE if flag is not CASCADE),
+    Flag("force", "", default=False),
+    Flag("wait", "", default=False),
+)
 
 
 def _run(session: Session, line: Line) -> None:
     flags = line.flags
+    policy = propagation(session, flags.cascade)
     if not line.before_dash:
         raise line.misused("NAME is required for run")
     if not flags.image:
@@ -55,7 +66,7 @@ def _run(session: Session, line: Line) -> None:
     if attached:
         from knarr.kubectl.remote.attach import run_attached
 
-        run_attached(session, pod, with_service=flags.expose)
+        run_attached(session, pod, policy, with_service=flags.expose)
     else:
         show(pod)
 
@@ -152,5 +163,8 @@ COMMAND = Command(
         Flag("leave-stdin-open", "The container may read again after the session has ended.", default=False),
         Flag("rm", "Delete the pod after the session.", default=False),
         running_timeout(60.0),
+        RECORD,
+        CASCADE,
+        *(replace(flag, help="Has no effect, as in kubectl.") for flag in _IGNORED),
     ),
 )

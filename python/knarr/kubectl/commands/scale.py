@@ -11,6 +11,7 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
+from knarr.kubectl.resource.mutation import RECORD, patch_cause, query
 from knarr.kubectl.resource.update import gather
 from knarr.kubectl.session import Object, Place, Session
 
@@ -32,18 +33,19 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError(" ".join(["no objects passed to scale", *(str(error) for error in errors)]))
     for place, item, _ in items:
         if how != "client":
-            _resize(session, place, flags, {"dryRun": "All"} if how == "server" else {})
+            _resize(session, place, flags, query(flags))
+            patch_cause(session, place, query(flags))
         if flags.timeout and how == "none":
             _wait(session, place, flags)
         show(item)
     raise_all(errors)
 
 
-def _resize(session: Session, place: Place, flags: Flags, query: dict[str, str]) -> None:
+def _resize(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> None:
     """With a precondition, nobody may change the number in between. Raises CommandError if it is not met."""
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
-        session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, query)
+        session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)
         return
     end = time.monotonic() + _RETRY_SECONDS
     while True:
@@ -51,7 +53,7 @@ def _resize(session: Session, place: Place, flags: Flags, query: dict[str, str])
         _check(scale, flags)
         scale["spec"]["replicas"] = flags.replicas
         try:
-            session.ask("PUT", path, query, scale)
+            session.ask("PUT", path, params, scale)
             return
         except Conflict:
             if time.monotonic() > end:
@@ -90,7 +92,8 @@ COMMAND = Command(
         ALL,
         SELECTOR,
         DRY_RUN,
-        Flag("replicas", "The new number of pods.", default=-1, required=True),
+        RECORD,
+        Flag("replicas", "The new number of pods.", default=0, required=True),
         Flag("current-replicas", "Only scale an object that has this number now.", default=-1),
         Flag("resource-version", "Only scale the object if it has this resource version."),
         Flag("timeout", "How long to wait for the pods. 0: do not wait.", default=0.0),

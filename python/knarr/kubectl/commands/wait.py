@@ -6,6 +6,7 @@ Source: kubectl `pkg/cmd/wait`.
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 from typing import Final
 
 from knarr.client.conditions import VALUE_SEPARATOR, Test, parse_condition
@@ -13,8 +14,20 @@ from knarr.client.errors import ApiError, InputError, NotFound
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, printer
-from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR, Item, fetch, find
+from knarr.kubectl.printers.output import PRINT, Printer, name_of, printer
+from knarr.kubectl.resource.builder import (
+    ALL,
+    ALL_NAMESPACES,
+    FIELD_SELECTOR,
+    FILENAME,
+    KUSTOMIZE,
+    RECURSIVE,
+    SELECTOR,
+    Item,
+    documents,
+    fetch,
+    find,
+)
 from knarr.kubectl.resource.watch import states, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
@@ -29,6 +42,8 @@ def _wait(session: Session, line: Line) -> None:
     show = printer(session, "condition met")
     word = flags.for_.lower()
     test = None if word in ("create", "delete") else condition(flags.for_)
+    if flags.local:
+        return _check_files(session, line, test, show)
     end = time.monotonic() + (_WEEK if flags.timeout < 0 else flags.timeout)
     if word == "create":
         _until_created(session, line, end)
@@ -49,6 +64,18 @@ def _wait(session: Session, line: Line) -> None:
                 errors.append(error)
     if not count and not errors and word != "delete":
         raise CommandError("no matching resources found")
+    raise_all(errors)
+
+
+def _check_files(session: Session, line: Line, test: Test | None, show: Printer) -> None:
+    if line.words or not line.flags.filename or test is None:
+        raise CommandError("--local needs --filename, and a condition or a jsonpath in --for")
+    errors: list[Exception] = []
+    for _, item in documents(session, line.flags):
+        if test(item):
+            show(item)
+        else:
+            errors.append(CommandError(f"condition not met for {name_of(item)}"))
     raise_all(errors)
 
 
@@ -114,12 +141,15 @@ COMMAND = Command(
     run=_wait,
     flags=(
         *PRINT,
-        *FILES,
+        FILENAME,
+        replace(RECURSIVE, default=True),
+        KUSTOMIZE,
         SELECTOR,
         FIELD_SELECTOR,
         ALL,
         ALL_NAMESPACES,
         Flag("for", "create, delete, condition=TYPE[=STATUS], or jsonpath='{PATH}'[=VALUE]."),
+        Flag("local", "Check the objects in the files of -f once, without a server.", default=False),
         Flag("timeout", "How long to wait. 0: look once; negative: a week.", default=30.0),
     ),
 )

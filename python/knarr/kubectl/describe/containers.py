@@ -166,7 +166,7 @@ def _looked_up(source: Object, container: Object, pod: Object | None) -> tuple[s
             return (f"{value} ({found.get('apiVersion', '')}:{path})",)
         case {"resourceFieldRef": found}:
             name = found["resource"]
-            value = _amount(name, found.get("divisor") or "0", container)
+            value = resource_amount(name, found.get("divisor") or "0", container)
             if value == "0" and name in ("limits.cpu", "limits.memory"):
                 value = "node allocatable"
             return (f"{value} ({name})",)
@@ -179,7 +179,7 @@ def _looked_up(source: Object, container: Object, pod: Object | None) -> tuple[s
     return f"<set to the key '{found['key']}' {place}>", f"Optional: {plain(found.get('optional', False))}"
 
 
-def _amount(resource: str, divisor: str, container: Mapping[str, Any]) -> str:
+def resource_amount(resource: str, divisor: str, container: Mapping[str, Any]) -> str:
     """`limits.cpu`, counted in divisors."""
     which, _, name = resource.partition(".")
     amount = Quantity(((container.get("resources") or {}).get(which) or {}).get(name, "0"))

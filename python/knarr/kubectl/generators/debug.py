@@ -12,10 +12,11 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 from knarr.client.workloads import container_named
 from knarr.kubectl.errors import CommandError
+from knarr.kubectl.resource.local_patch import patched
 from knarr.kubectl.session import Object
 
 Style = Literal["ephemeral", "copy", "node"]
@@ -37,7 +38,7 @@ _PROBES: Final = {"liveness": "livenessProbe", "readiness": "readinessProbe", "s
 class Wanted:
     """What the user wants. command: for the container; with arguments_only, arguments for its own command. images: new
     images for the containers of a copy, `*` for all. keep: what a copy retains: labels, annotations, liveness,
-    readiness, startup, init-containers."""
+    readiness, startup, init-containers. custom: a strategic merge patch for the container, after the profile."""
 
     profile: str
     image: str = ""
@@ -51,18 +52,18 @@ class Wanted:
     keep: frozenset[str] = frozenset()
     share_processes: bool | None = None
     same_node: bool = False
+    custom: Mapping[str, Any] = field(default_factory=dict)
 
 
 def ephemeral(wanted: Wanted, name: str, target: str) -> Object:
     """target: the container whose processes the new one shall see."""
     container = _new_container(wanted, name) | ({"targetContainerName": target} if target else {})
-    _restrict(container, wanted.profile, "ephemeral")
+    _apply_profiles(container, wanted, "ephemeral")
     return container
 
 
 def node_pod(wanted: Wanted, node: str, pod: str, name: str) -> Object:
     container = _new_container(wanted, name)
-    _restrict(container, wanted.profile, "node")
     spec: Object = {
         "containers": [container],
         "nodeName": node,
@@ -74,6 +75,7 @@ def node_pod(wanted: Wanted, node: str, pod: str, name: str) -> Object:
     if wanted.profile in _WITH_FILES:
         spec["volumes"] = [{"name": "host-root", "hostPath": {"path": "/"}}]
         container["volumeMounts"] = [{"name": "host-root", "mountPath": "/host"}]
+    _apply_profiles(container, wanted, "node")
     labels = {"app.kubernetes.io/managed-by": "kubectl-debug"}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod, "labels": labels}, "spec": spec}
 
@@ -92,8 +94,9 @@ def copied(wanted: Wanted, pod: Object, name: str, container: str) -> Object:
     kept = {key: value for key, value in pod["metadata"].items() if key in ("namespace", "labels", "annotations")}
     copy: Object = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, **kept}, "spec": spec}
     if container:
-        _restrict(_changed_container(wanted, copy, container), wanted.profile, "copy")
+        changed = _changed_container(wanted, copy, container)
         _trim(copy, wanted)
+        _apply_profiles(changed, wanted, "copy")
     return copy
 
 
@@ -136,6 +139,14 @@ def _configure(container: Object, wanted: Wanted) -> None:
         container["env"] = [{"name": name, "value": value} for name, value in wanted.environment.items()]
     if wanted.pull_policy:
         container["imagePullPolicy"] = wanted.pull_policy
+
+
+def _apply_profiles(container: Object, wanted: Wanted, style: Style) -> None:
+    _restrict(container, wanted.profile, style)
+    if wanted.custom:
+        pod = {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]}}
+        patch = {"spec": {"containers": [{**wanted.custom, "name": container["name"]}]}}
+        container |= patched(pod, patch, "strategic")["spec"]["containers"][0]
 
 
 def _restrict(container: Object, profile: str, style: Style) -> None:

@@ -17,7 +17,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, formatted, printer
 from knarr.kubectl.resource.local_patch import patched
-from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query
+from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
 SERVICES: Final = Resource("", "v1", "services", "Service")
@@ -75,6 +75,7 @@ def send(session: Session, resource: Resource, item: Object, failure: str = "") 
     """The object as the server has created it; the draft itself with --dry-run=client."""
     flags = session.flags
     parameters = query(flags)
+    record_cause(session, item)
     if flags.save_config:
         configuration = json_dumps(item).decode() + "\n"
         item["metadata"].setdefault("annotations", {})[LAST_APPLIED] = configuration

@@ -15,6 +15,7 @@ from knarr.kubectl.session import Object, Params, Session
 
 SORT_BY: Final = Flag("sort-by", "Sort by cpu or memory, the largest first, instead of by name.")
 NO_HEADERS: Final = Flag("no-headers", "Print the table without its first line.", default=False)
+SHOW_SWAP: Final = Flag("show-swap", "Also show how much swap space is used.", default=False)
 PROTOBUF: Final = Flag("use-protocol-buffers", "Has no effect: metrics are requested as JSON.", default=True)
 
 _GROUP: Final = "metrics.k8s.io"
@@ -50,8 +51,8 @@ def measured(session: Session, path: str, name: str, query: Params) -> list[Obje
 
 
 def used(amounts: Iterable[Mapping[str, str | Quantity]]) -> Usage:
-    """The sum of cpu and memory."""
-    total = {"cpu": _ZERO, "memory": _ZERO}
+    """The sum of cpu, memory and swap."""
+    total = {"cpu": _ZERO, "memory": _ZERO, "swap": _ZERO}
     for each in amounts:
         for name in total:
             total[name] += Quantity(each.get(name, "0"))
@@ -63,6 +64,7 @@ def order(sort_by: str, usage: Usage) -> int:
     return -usage[sort_by].milli if sort_by else 0
 
 
-def cells(usage: Usage) -> list[str]:
-    """`250m` cores and `128Mi`"""
-    return [f"{usage['cpu'].milli}m", f"{usage['memory'].value // _MEBIBYTE}Mi"]
+def cells(usage: Usage, *, swap: bool) -> list[str]:
+    """`250m` cores, `128Mi` of memory, and perhaps `0Mi` of swap."""
+    sizes = ("memory", "swap") if swap else ("memory",)
+    return [f"{usage['cpu'].milli}m", *(f"{usage[name].value // _MEBIBYTE}Mi" for name in sizes)]

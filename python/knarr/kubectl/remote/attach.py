@@ -8,14 +8,14 @@ from knarr.client.errors import NotFound
 from knarr.client.workloads import default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.remote.streams import attach_or_log
-from knarr.kubectl.resource.delete import How, remove
+from knarr.kubectl.resource.delete import How, deleted_message, remove
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
 
 _ENDED = ("Succeeded", "Failed")
 
 
-def run_attached(session: Session, pod: Object, *, with_service: bool) -> None:
+def run_attached(session: Session, pod: Object, propagation: str, *, with_service: bool) -> None:
     """pod: that was just created. with_service: a service of the same name was created, too. Raises Exit with the code
     of the container if it fails, CommandError, ApiError."""
     namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
@@ -24,9 +24,9 @@ def run_attached(session: Session, pod: Object, *, with_service: bool) -> None:
         _run(session, place)
     finally:
         if session.flags.rm:
-            _delete(session, place)
+            _delete(session, place, How(propagation))
             if with_service:
-                _delete(session, Place(session.kind("services"), namespace, name))
+                _delete(session, Place(session.kind("services"), namespace, name), How(propagation))
 
 
 def _run(session: Session, place: Place) -> None:
@@ -68,10 +68,10 @@ def _fail(session: Session, place: Place, pod: Object) -> None:
     raise Exit(ended["exitCode"])
 
 
-def _delete(session: Session, place: Place) -> None:
+def _delete(session: Session, place: Place, how: How) -> None:
     try:
-        remove(session, place, How())
+        remove(session, place, how)
     except NotFound:
         return
     if not session.flags.quiet:
-        session.say(f'{str(place).partition("/")[0]} "{place.name}" deleted')
+        session.say(deleted_message(place, how))

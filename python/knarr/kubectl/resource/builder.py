@@ -6,6 +6,7 @@ Source: cli-runtime `pkg/resource/builder.go` and `visitor.go`.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -25,11 +26,9 @@ from knarr.values import selector_matches
 FILENAME: Final = Flag(
     "filename", "Files, directories or URLs with the objects; - is standard input.", (), "f", commas=True
 )
-FILES: Final = (
-    FILENAME,
-    Flag("recursive", "Also read the directories within the directory of -f.", default=False, short="R"),
-    Flag("kustomize", "A directory with a kustomization, instead of -f.", short="k"),
-)
+RECURSIVE: Final = Flag("recursive", "Also read the directories within the directory of -f.", default=False, short="R")
+KUSTOMIZE: Final = Flag("kustomize", "A directory with a kustomization, instead of -f.", short="k")
+FILES: Final = (FILENAME, RECURSIVE, KUSTOMIZE)
 SELECTOR: Final = Flag("selector", "Only objects with these labels: 'a=b,c in (d,e),!f'.", short="l")
 FIELD_SELECTOR: Final = Flag("field-selector", "Only objects with these fields: 'metadata.name=a'.")
 ALL: Final = Flag("all", "All objects of the kinds in the namespace.", default=False)
@@ -125,7 +124,7 @@ def use_kustomization(flags: Flags) -> None:
     """Let the directory of -k stand for that of -f, so that only `documents` has to tell them apart."""
     if flags.filename:
         raise CommandError("only one of -f or -k can be specified")
-    if flags.recursive:
+    if flags.recursive and flags.is_given("recursive"):
         raise CommandError("the -k flag can't be used with -f or -R")
     flags.filename = (flags.kustomize,)
 
@@ -182,10 +181,11 @@ def matches(selector: str, item: Object) -> bool:
 
 
 def _in_kubectls_words(error: YamlError) -> str:
-    """kubectl's parser has another message for the most common mistake."""
+    """kubectl's parser has other messages for the most common mistakes."""
     said = str(error)
     for bracket, end in ("[]", "{}"):
         said = said.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
+    said = re.sub("tabs disallowed within this context.*", "found character that cannot start any token", said)
     return f"error converting YAML to JSON: {said}"
 
 

@@ -19,13 +19,14 @@ from knarr.kubectl.resource.mutation import sourced
 from knarr.kubectl.resource.watch import until_gone
 from knarr.kubectl.session import Object, Place, Session
 
+CASCADE: Final = Flag(
+    "cascade",
+    "What happens to dependent objects: background (deleted later), foreground (deleted first), orphan (kept).",
+    "background",
+    bare="background",
+)
 DELETE: Final = (
-    Flag(
-        "cascade",
-        "What happens to dependent objects: background (deleted later), foreground (deleted first), orphan (kept).",
-        "background",
-        bare="background",
-    ),
+    CASCADE,
     Flag("grace-period", "How many seconds a pod has to stop. Negative: as the pod says.", -1),
     Flag("timeout", "How long to wait until the objects are gone. 0: as long as it takes.", 0.0),
 )
@@ -50,7 +51,7 @@ class How:
     def of(cls, session: Session, flags: Flags, grace: int | None = None) -> How:
         dry = dry_run(flags) if "dry-run" in flags else "none"
         short = flags.output == "name"
-        return cls(_policy(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
+        return cls(propagation(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
 
     def body(self) -> Object:
         options: Object = {"propagationPolicy": self.propagation}
@@ -58,7 +59,8 @@ class How:
         return options | ({"dryRun": ["All"]} if self.dry == "server" else {})
 
 
-def _policy(session: Session, text: str) -> str:
+def propagation(session: Session, text: str) -> str:
+    """The policy for a value of --cascade. Raises CommandError."""
     if text in ("true", "false"):
         instead = "background" if text == "true" else "orphan"
         hint = f"is deprecated (boolean value) and can be replaced with --cascade={instead}."
@@ -95,7 +97,7 @@ def delete(
         try:
             if how.dry != "client":
                 uid = remove(session, place, how)
-            session.say(_message(place, how))
+            session.say(deleted_message(place, how))
         except (ApiError, CommandError) as error:
             errors.append(sourced(error, "deleting", source))
         found.append((place, uid))
@@ -113,7 +115,7 @@ def remove(session: Session, place: Place, how: How) -> str:
     return uid
 
 
-def _message(place: Place, how: How) -> str:
+def deleted_message(place: Place, how: How) -> str:
     if how.short:
         return str(place)
     operation = "force deleted" if how.grace == 0 else "deleted"

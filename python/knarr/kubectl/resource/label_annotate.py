@@ -13,6 +13,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
+from knarr.kubectl.resource.mutation import RECORD
 from knarr.kubectl.session import Object, Session
 
 MARK: Final = (
@@ -23,6 +24,7 @@ MARK: Final = (
     ALL,
     ALL_NAMESPACES,
     DRY_RUN,
+    RECORD,
     Flag("overwrite", "Also change what already has another value.", default=False),
     Flag("list", "Print what the objects have.", default=False),
     Flag("local", "Change the objects in the files and print them, without a server.", default=False),

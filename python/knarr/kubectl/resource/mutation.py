@@ -53,10 +53,19 @@ def change_cause(line: Line) -> str:
     return " ".join([line.command, *line.words, *flags])
 
 
-def record_cause(session: Session, item: Object) -> None:
+def record_cause(session: Session, item: Object) -> Object:
+    """With --record, annotate the object in place. Returns it."""
     if session.change_cause:
         meta = item["metadata"]
         meta["annotations"] = (meta.get("annotations") or {}) | {"kubernetes.io/change-cause": session.change_cause}
+    return item
+
+
+def patch_cause(session: Session, place: Place, params: dict[str, str]) -> Object | None:
+    """With --record, annotate the stored object, and return it. Raises ApiError."""
+    if not session.change_cause:
+        return None
+    return session.patch(place.path(), "merge", record_cause(session, {"metadata": {}}), params)
 
 
 def sourced(error: Exception, verb: str, source: str) -> Exception:

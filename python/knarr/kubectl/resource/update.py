@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Final
 
 from knarr.client.errors import ApiError
+from knarr.codec import ProtobufError, protobuf_decode, protobuf_encode
 from knarr.kubectl.apply.create_patch import strategic
 from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.errors import CommandError, raise_all
@@ -107,22 +108,33 @@ def _set_local(session: Session, flags: Flags, resources: list[str], change: Cha
     if resources or not flags.filename:
         raise CommandError(_LOCAL)
     errors: list[Exception] = []
-    for _, item in documents(session, flags):
+    for _, document in documents(session, flags):
+        item = _as_typed(document)
         before = deepcopy(item)
         try:
             change(item)
         except CommandError as error:
-            errors.append(CommandError(_blamed(name_of(item), error)))
+            name = name_of(item) + ("\n" if "/" in item["apiVersion"] else "")  # kubectl breaks the line there
+            errors.append(CommandError(_blamed(name, error)))
             continue
         record_cause(session, item)
         if item != before:
-            show(item)
+            show(_as_typed(item))
     raise_all(errors)
+
+
+def _as_typed(item: Object) -> Object:
+    """The object as Go's types write it, with their empty fields, such as `status: {}`. Others stay unchanged."""
+    try:
+        typed: Object = protobuf_decode(protobuf_encode(item))
+    except ProtobufError:
+        return item
+    return typed
 
 
 def _blamed(name: str, error: CommandError) -> str:
     said = str(error)
-    return said if said.startswith("error: ") else f"error: {name} {said}"
+    return said if said.startswith("error: ") else f"error: {name} {said}\n"
 
 
 # ---- pods ----

@@ -89,7 +89,6 @@ def _run(session: Session, line: Line) -> None:
 def _check(flags: Flags) -> None:
     how = dry_run(flags)
     rules = (
-        (not flags.overwrite, "--overwrite=false is not supported: use --server-side, which reports conflicts"),
         (flags.force_conflicts and not flags.server_side, "--force-conflicts only works with --server-side"),
         (
             how == "client" and flags.server_side,
@@ -173,7 +172,7 @@ def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
             f"which is required by {apply}. {apply} should only be used on resources created declaratively by either "
             f"{session.program} create --save-config or {apply}. The missing annotation will be patched automatically."
         )
-    update = Update(session, place, wanted, params)
+    update = Update(session, place, wanted, params, overwrite=session.flags.overwrite)
     try:
         result = update.send(live)
     except (ApiError, CommandError) as error:
@@ -259,9 +258,7 @@ COMMAND = Command(
         *DELETE,
         *PRUNE,
         Flag("wait", "With --prune: wait until the pruned objects are gone.", default=False),
-        Flag(
-            "overwrite", "Overwrite what others have changed in the same fields. Only true is supported.", default=True
-        ),
+        Flag("overwrite", "false: fail instead of changing fields that others have changed.", default=True),
         Flag("openapi-patch", "Has no effect: patches follow the built-in types of Kubernetes.", default=True),
         RECORD,
     ),

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.errors import AlreadyExists, NotFound
+from knarr.client.errors import AlreadyExists, ApiError, NotFound
 from knarr.kubectl.auth.reconcile import Change, reconciled
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
+from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
-from knarr.kubectl.resource.builder import FILES, manifests
+from knarr.kubectl.resource.builder import FILES, Item, manifests
 from knarr.kubectl.session import Object, Place, Session
 
 _GROUP: Final = "rbac.authorization.k8s.io"
@@ -29,10 +29,9 @@ def _reconcile(session: Session, line: Line) -> None:
     if dry == "server":
         raise CommandError("--dry-run=server for command reconcile is not supported yet")
     show = printer(session, "reconciled")
-    for item in manifests(session, flags, local=True):
+
+    def reconcile(item: Item) -> None:
         resource = item.place.served.resource
-        if resource.group != _GROUP:
-            continue  # other kinds are ignored, so that a file may contain them
         if resource.version != "v1":
             raise CommandError(f"only {_GROUP}/v1 is supported: not {resource.api_version}")
         if resource.namespaced and not item.place.namespace:
@@ -42,6 +41,15 @@ def _reconcile(session: Session, line: Line) -> None:
         change = _change(session, item.place, item.object, write=dry == "none", remove_extra=remove_extra)
         show(change.object)
         _report(session, change, remove_extra=remove_extra)
+
+    errors: list[Exception] = []
+    for item in manifests(session, flags, errors, local=True):
+        try:
+            if item.place.served.resource.group == _GROUP:  # a file may contain other kinds, too
+                reconcile(item)
+        except (ApiError, CommandError) as error:
+            errors.append(error)
+    raise_all(errors)
 
 
 def _change(session: Session, place: Place, expected: Object, *, write: bool, remove_extra: bool) -> Change:

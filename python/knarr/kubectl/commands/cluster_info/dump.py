@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import encoded, shown
-from knarr.kubectl.resource.builder import ALL_NAMESPACES
+from knarr.kubectl.printers.output import PRINT, formatted
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, typed
 from knarr.kubectl.session import Object, Session
 
 _KINDS: Final = {
@@ -24,47 +25,41 @@ _KINDS: Final = {
 }
 
 
-class _Out:
-    """A file for each name, or everything on standard output."""
-
-    def __init__(self, session: Session) -> None:
-        flags = session.flags
-        self._session = session
-        self._folder = Path(flags.output_directory) if flags.output_directory not in ("", "-") else None
-        self._output = flags.output or "json"
-        if self._output not in ("json", "yaml"):
-            raise CommandError(
-                f'unable to match a printer suitable for the output format "{self._output}", '
-                "allowed formats are: json,yaml"
-            )
-
-    def write(self, name: str, text: str) -> None:
-        if self._folder is None:
-            self._session.say(text, end="")
-            return
-        file = self._folder / name
-        file.parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(text)
-
-    def show(self, name: str, item: Object) -> None:
-        item = shown(item, self._session.flags)
-        self.write(f"{name}.{self._output}", encoded(item, self._output, sort=False))
+@contextmanager
+def _written_to(directory: str, name: str) -> Iterator[None]:
+    """Send the output into a file of that directory, if there is one."""
+    if directory in ("", "-"):
+        yield
+        return
+    path = Path(directory, name)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("w", encoding="utf-8") as file, redirect_stdout(file):
+        yield
 
 
 def _dump(session: Session, _line: Line) -> None:
     flags = session.flags
-    out = _Out(session)
-    out.show("nodes", session.get("/api/v1/nodes"))
+    output = flags.output or "json"
+    if flags.template and not flags.is_given("output"):
+        output = "go-template"
+    show = formatted(session, output, sort=False)
+    suffix = output if output in ("json", "yaml") else "txt"
+
+    def dump(name: str, path: str) -> Object:
+        found: Object = session.get(path)
+        with _written_to(flags.output_directory, f"{name}.{suffix}"):
+            show(found | {"items": [typed(item, found) for item in found["items"]]} if output == "name" else found)
+        return found
+
+    dump("nodes", "/api/v1/nodes")
     namespaces = list(flags.namespaces) or ["kube-system", session.namespace]
     if flags.all_namespaces:
         namespaces = [each["metadata"]["name"] for each in session.get("/api/v1/namespaces")["items"] or []]
     for namespace in namespaces:
-        found: Object = {}
-        for name, path in _KINDS.items():
-            found = session.get(path.format(namespace))
-            out.show(f"{namespace}/{name}", found)
-        for pod in found["items"] or []:
-            out.write(f"{namespace}/{pod['metadata']['name']}/logs.txt", _logs(session, pod))
+        found = {name: dump(f"{namespace}/{name}", path.format(namespace)) for name, path in _KINDS.items()}
+        for pod in found["pods"]["items"] or []:
+            with _written_to(flags.output_directory, f"{namespace}/{pod['metadata']['name']}/logs.txt"):
+                session.say(_logs(session, pod), end="")
     if flags.output_directory not in ("", "-"):
         session.say(f"Cluster info dumped to {flags.output_directory}")
 
@@ -89,10 +84,10 @@ COMMAND = Command(
     help="Print nodes, workloads, events and logs, to find out what is wrong with a cluster.",
     run=_dump,
     flags=(
-        Flag("output", "json or yaml.", short="o"),
+        *PRINT,
         Flag("output-directory", "Write files into this folder."),
         Flag("namespaces", "These namespaces, instead of kube-system and the current one.", default=(), commas=True),
-        Flag("show-managed-fields", "Keep managedFields.", default=False),
+        Flag("pod-running-timeout", "Has no effect, as in kubectl.", default=20.0),
         ALL_NAMESPACES,
     ),
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -31,7 +31,7 @@ def _set_credentials(session: Session, line: Line) -> None:
     _check(flags)
     config = Kubeconfigs(session)
     user = config.sections["users"].get(name, {})
-    config.put("users", name, _exec(user | _certificates(flags) | _login(flags), flags))
+    config.put("users", name, _exec(_auth_provider(user | _certificates(flags) | _login(flags), flags), flags))
     session.say(f'User "{name}" set.')
 
 
@@ -72,6 +72,17 @@ def _login(flags: Flags) -> Object:
     return changes
 
 
+def _auth_provider(user: Object, flags: Flags) -> Object:
+    """A new name discards the old configuration."""
+    provider: Object = user.get("auth-provider") or {}
+    if flags.is_given("auth-provider") and provider.get("name") != flags.auth_provider:
+        provider = {"name": flags.auth_provider}
+    if not provider:
+        return user
+    config = _updated(provider.get("config") or {}, flags.auth_provider_arg, "auth-provider-arg")
+    return user | {"auth-provider": provider | {"config": config}}
+
+
 def _exec(user: Object, flags: Flags) -> Object:
     """The credential plugin. Its other flags change nothing if there is none."""
     plugin: Object = dict(user.get("exec") or {})
@@ -85,23 +96,24 @@ def _exec(user: Object, flags: Flags) -> Object:
     if flags.exec_arg:
         plugin["args"] = list(flags.exec_arg)
     if flags.exec_env:
-        plugin["env"] = _environment(plugin.get("env") or [], flags.exec_env)
+        env = _updated({each["name"]: each["value"] for each in plugin.get("env") or []}, flags.exec_env, "exec-env")
+        plugin["env"] = [{"name": name, "value": value} for name, value in env.items()]
     return user | {"exec": plugin}
 
 
-def _environment(known: Sequence[Object], given: Sequence[str]) -> list[Object]:
+def _updated(known: Mapping[str, str], given: Sequence[str], flag: str) -> dict[str, str]:
     """given: `name=value` to set, `name-` to remove."""
-    values = {each["name"]: each["value"] for each in known}
+    values = dict(known)
     wrong = [pair for pair in given if pair.find("=") < 1 and (not pair.endswith("-") or pair == "-")]
     if wrong:
-        raise CommandError(f"invalid exec-env format: {', '.join(wrong)}")
+        raise CommandError(f"invalid {flag} format: {', '.join(wrong)}")
     for pair in given:
         name, equals, value = pair.partition("=")
         if equals:
             values[name] = value
         else:
             values.pop(pair.removesuffix("-"), None)
-    return [{"name": name, "value": value} for name, value in values.items()]
+    return values
 
 
 COMMAND = Command(
@@ -114,6 +126,8 @@ COMMAND = Command(
         Flag("embed-certs", "Copy the certificate and its key into the kubeconfig.", default=False),
         Flag("username", "The name for basic authentication."),
         Flag("password", "The password for basic authentication."),
+        Flag("auth-provider", "An authentication plugin of kubectl. knarr cannot connect with it."),
+        Flag("auth-provider-arg", "Its settings: NAME=VALUE; NAME- removes one.", default=(), commas=True),
         Flag("exec-command", "The program that gets credentials."),
         Flag("exec-api-version", "The API version that the program speaks."),
         Flag("exec-arg", "Arguments for the program.", default=(), commas=True),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import re
 import sys
 from collections.abc import Iterator
 from typing import Final
 
+from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -44,8 +46,7 @@ def _env(session: Session, line: Line) -> None:
             changed = updated(env, wanted, removed)
             if flags.list:
                 session.say(f"# {item['kind']} {item['metadata']['name']}, container {container['name']}")
-                for each in changed:
-                    session.say(_line(each))
+                _list(session, item, container, changed)
             elif changed or env:
                 container["env"] = changed
 
@@ -128,6 +129,49 @@ def updated(env: list[Object], wanted: list[Object], removed: list[str]) -> list
     return [*kept.values(), *(new[name] for name in reversed(new) if name not in kept)]
 
 
+def _list(session: Session, item: Object, container: Object, env: list[Object]) -> None:
+    failures: dict[str, list[str]] = {}
+    for each in env:
+        if session.flags.resolve and "valueFrom" in each:
+            try:
+                each = _variable(each["name"], _resolved(session, item, container, each["valueFrom"]))
+            except (ApiError, CommandError) as error:
+                reason = error.message if isinstance(error, ApiError) else str(error)
+                failures.setdefault(reason, []).append(each["name"])
+        session.say(_line(each))
+    for names, reason in sorted((", ".join(sorted(names)), reason) for reason, names in failures.items()):
+        session.warn(f"error retrieving reference for {names}: {reason}")
+
+
+def _resolved(session: Session, item: Object, container: Object, source: Object) -> str:
+    """The value of a valueFrom. Like kubectl, it takes fields from the object itself, not from a pod of it. Raises
+    ApiError, CommandError."""
+    from knarr.kubectl.describe.containers import resource_amount
+
+    def stored(resource: str, what: str, reference: Object) -> str:
+        name, key = reference["name"], reference["key"]
+        namespace = item["metadata"].get("namespace") or session.namespace
+        data: dict[str, str] = session.get(f"/api/v1/namespaces/{namespace}/{resource}/{name}").get("data") or {}
+        if key not in data:
+            raise CommandError(f"key {key} not found in {what} {name}")
+        return data[key]
+
+    match source:
+        case {"configMapKeyRef": reference}:
+            return stored("configmaps", "config map", reference)
+        case {"secretKeyRef": reference}:
+            return base64.b64decode(stored("secrets", "secret", reference)).decode(errors="surrogateescape")
+        case {"resourceFieldRef": reference}:
+            return resource_amount(reference["resource"], reference.get("divisor") or "0", container)
+        case {"fieldRef": {"fieldPath": path}}:
+            if found := re.fullmatch(r"metadata\.(labels|annotations)\['(.*)'\]", path):
+                return str((item["metadata"].get(found[1]) or {}).get(found[2], ""))
+            if path not in ("metadata.name", "metadata.namespace", "metadata.uid"):
+                raise CommandError(f"unsupported fieldPath: {path}")
+            return str(item["metadata"].get(path.removeprefix("metadata."), ""))
+    raise CommandError("invalid valueFrom")
+
+
 def _line(found: Object) -> str:
     source = found.get("valueFrom")
     if source is None:
@@ -160,6 +204,7 @@ COMMAND = Command(
         Flag("keys", "Only these keys of the object of --from.", (), commas=True),
         Flag("prefix", "Put this before the names of the variables."),
         Flag("list", "Print the variables instead of changing them.", default=False),
+        Flag("resolve", "With --list: print the values that references stand for, also of Secrets.", default=False),
         Flag("overwrite", "Variables that exist may get another value.", default=True),
     ),
 )

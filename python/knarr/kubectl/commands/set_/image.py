@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, raise_all
+from knarr.kubectl.errors import CommandError, Several, raise_all
 from knarr.kubectl.flags import Line
 from knarr.kubectl.resource.label_annotate import split
 from knarr.kubectl.resource.update import SET, chosen, pod_spec, set_fields
@@ -19,20 +19,25 @@ def _image(session: Session, line: Line) -> None:
         why = "saw more than one container_name=container_image pairs"
         raise CommandError(f"all containers are already specified by *, but {why}")
 
-    missing: list[Exception] = []
+    errors: list[Exception] = []
 
     def change(item: Object) -> None:
         spec = pod_spec(item)
         for name, image in images.items():
             containers = [each for each in chosen(spec, "*") if name in ("*", each["name"])]
             if not containers:  # the others are changed nevertheless
-                missing.append(CommandError(f'error: unable to find container named "{name}"'))
+                errors.append(CommandError(f'error: unable to find container named "{name}"'))
             for container in containers:
                 container["image"] = image
 
     failure = "failed to patch image update to pod template: "
-    set_fields(session, line, resources, change, done="image updated", failure=failure)
-    raise_all(missing)
+    try:
+        set_fields(session, line, resources, change, done="image updated", failure=failure)
+    except Several as several:
+        errors += several.errors
+    except CommandError as error:
+        errors.append(error)
+    raise_all(errors)
 
 
 def _images(words: list[str]) -> dict[str, str]:

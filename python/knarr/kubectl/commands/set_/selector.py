@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.selectors import label_selector
+from knarr.kubectl.resource.builder import RECURSIVE
 from knarr.kubectl.resource.update import SET, set_fields
 from knarr.kubectl.session import Object, Session
 
@@ -32,5 +35,8 @@ COMMAND = Command(
     usage="(SERVICE | -f FILE) LABELS [flags]",
     help="Change which pods belong to a service.",
     run=_selector,
-    flags=(*SET, Flag("resource-version", "Only change the service if it has this resource version.")),
+    flags=(
+        *(replace(flag, default=True) if flag is RECURSIVE else flag for flag in SET),
+        Flag("resource-version", "Only change the service if it has this resource version."),
+    ),
 )

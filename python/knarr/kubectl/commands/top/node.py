@@ -6,12 +6,23 @@ from knarr.codec import Quantity
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SORT_BY, Usage, cells, check, measured, order, used
+from knarr.kubectl.printers.metrics import (
+    NO_HEADERS,
+    PROTOBUF,
+    SHOW_SWAP,
+    SORT_BY,
+    Usage,
+    cells,
+    check,
+    measured,
+    order,
+    used,
+)
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import SELECTOR
-from knarr.kubectl.session import Session
+from knarr.kubectl.session import Object, Session
 
-_UNKNOWN = ["<unknown>"] * 4
+_UNKNOWN = "<unknown>"
 
 
 def _top(session: Session, line: Line) -> None:
@@ -25,21 +36,33 @@ def _top(session: Session, line: Line) -> None:
         raise CommandError("metrics not available yet")
     nodes = [session.get(f"/api/v1/nodes/{name}")] if name else session.get("/api/v1/nodes", query)["items"]
     field = "capacity" if flags.show_capacity else "allocatable"
-    room = {node["metadata"]["name"]: used([node["status"].get(field) or {}]) for node in nodes}
+    room = {node["metadata"]["name"]: _room(node, field) for node in nodes}
     usage = {each["metadata"]["name"]: used([each["usage"]]) for each in metrics}
-    rows = [] if flags.no_headers else [["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"]]
+    head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"] + ["SWAP(bytes)", "SWAP(%)"] * flags.show_swap
+    rows = [] if flags.no_headers else [head]
     for node in sorted(usage, key=lambda node: (order(flags.sort_by, usage[node]), node)):
-        rows.append([node, *_shares(usage[node], room.get(node))])
-    rows += [[node, *_UNKNOWN] for node in sorted(room.keys() - usage.keys())]
+        rows.append([node, *_shares(usage[node], room.get(node, {}), swap=flags.show_swap)])
+    rows += [[node, *[_UNKNOWN] * (len(head) - 1)] for node in sorted(room.keys() - usage.keys())]
     session.say(Table().lines([*row, ""] for row in rows), end="")
 
 
-def _shares(usage: Usage, room: Usage | None) -> list[str]:
-    """`250m`, `6%`, `128Mi`, `1%`. room: None for a node that has just gone."""
-    cpu, memory = cells(usage)
-    if room is None:
-        return [cpu, "<unknown>", memory, "<unknown>"]
-    return [cpu, _percent(usage["cpu"], room["cpu"]), memory, _percent(usage["memory"], room["memory"])]
+def _room(node: Object, field: str) -> Usage:
+    """What a node has. Only some nodes report their swap space."""
+    room = used([node["status"].get(field) or {}])
+    del room["swap"]
+    swap = ((node["status"].get("nodeInfo") or {}).get("swap") or {}).get("capacity")
+    return room if swap is None else room | {"swap": Quantity(str(swap))}
+
+
+def _shares(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
+    """`250m`, `6%`, `128Mi`, `1%`. room: empty for a node that has just gone."""
+    shares = []
+    for name, cell in zip(usage, cells(usage, swap=swap), strict=False):
+        if name in room:
+            shares += [cell, _percent(usage[name], room[name])]
+        else:
+            shares += [_UNKNOWN if name == "swap" else cell, _UNKNOWN]
+    return shares
 
 
 def _percent(part: Quantity, whole: Quantity) -> str:
@@ -55,6 +78,7 @@ COMMAND = Command(
         SORT_BY,
         NO_HEADERS,
         PROTOBUF,
+        SHOW_SWAP,
         Flag("show-capacity", "Compare with all that the node has, not with what pods can get.", default=False),
     ),
     aliases=("nodes", "no"),

@@ -8,7 +8,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import duration, parsed
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SORT_BY, cells, check, measured, order, used
+from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SHOW_SWAP, SORT_BY, cells, check, measured, order, used
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
 from knarr.kubectl.session import Object, Params, Session
@@ -30,17 +30,19 @@ def _top(session: Session, line: Line) -> None:
     usage = [(pod, used(container["usage"] for container in pod["containers"])) for pod in metrics]
     usage.sort(key=lambda pair: (order(flags.sort_by, pair[1]), *_place(pair[0])))
     rows: list[list[str]] = []
+    swap = flags.show_swap
     for pod, total in usage:
         namespace, name = _place(pod)
         before = [namespace] if flags.all_namespaces else []
         if flags.containers:
-            rows += [[*before, name, *row] for row in _containers(pod, flags.sort_by)]
+            rows += [[*before, name, *row] for row in _containers(pod, flags.sort_by, swap=swap)]
         else:
-            rows.append([*before, name, *cells(total)])
+            rows.append([*before, name, *cells(total, swap=swap)])
     head = ["NAMESPACE"] * flags.all_namespaces + ["POD"] * flags.containers + ["NAME", "CPU(cores)", "MEMORY(bytes)"]
+    head += ["SWAP(bytes)"] * swap
     if flags.sum:
         empty = [""] * (len(head) - 2)
-        rows += [[*empty, "________", "________"], [*empty, *cells(used(total for _, total in usage))]]
+        rows += [[*empty, "________", "________"], [*empty, *cells(used(total for _, total in usage), swap=swap)]]
     if not flags.no_headers:
         rows.insert(0, head)
     session.say(Table().lines([*row, ""] for row in rows), end="")
@@ -50,10 +52,10 @@ def _place(pod: Object) -> tuple[str, str]:
     return pod["metadata"]["namespace"], pod["metadata"]["name"]
 
 
-def _containers(pod: Object, sort_by: str) -> list[list[str]]:
+def _containers(pod: Object, sort_by: str, *, swap: bool) -> list[list[str]]:
     usage = [(container["name"], used([container["usage"]])) for container in pod["containers"]]
     usage.sort(key=lambda pair: (order(sort_by, pair[1]), pair[0]))
-    return [[name, *cells(amounts)] for name, amounts in usage]
+    return [[name, *cells(amounts, swap=swap)] for name, amounts in usage]
 
 
 def _check_age(session: Session, pods: str, query: Params) -> None:
@@ -79,6 +81,7 @@ COMMAND = Command(
         SORT_BY,
         NO_HEADERS,
         PROTOBUF,
+        SHOW_SWAP,
         Flag("containers", "Show each container.", default=False),
         Flag("sum", "Add a line with the total.", default=False),
     ),
