@@ -120,7 +120,8 @@ def explain(path: Sequence[str], command: Command | None, subcommands: Mapping[s
     if examples := EXAMPLES.get(" ".join(path[1:])):
         parts.append("\n".join(["Examples:", *(f"  {called} {example}" for example in examples)]))
     if subcommands:
-        parts.append("\n".join(["Commands:", *(f"  {name:<16}{about}" for name, about in subcommands.items())]))
+        width = max(map(len, subcommands)) + 2
+        parts.append("\n".join(["Commands:", *(f"  {name:<{width}}{about}" for name, about in subcommands.items())]))
     if command is not None and command.flags:
         parts.append("\n".join(["Flags:", *map(_flag, command.flags)]))
     parts.append(f"Usage:\n  {called} {command.usage if command else 'COMMAND'}")

@@ -36,6 +36,7 @@ def test_examples_use_flags_that_exist(name: str) -> None:
 def test_help_explains_both_kinds_of_commands() -> None:
     assert "  knarr get pods -o wide\n" in shell("knarr help get")
     assert "--data-dir" in shell("knarr help up")
+    assert "  poddisruptionbudget  Create" in shell("knarr help create")
     assert "cordon" in shell("knarr help")
 
 

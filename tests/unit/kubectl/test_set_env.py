@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from knarr.kubectl import main
 from knarr.kubectl.commands.set_.env import parse, updated
 from knarr.kubectl.errors import CommandError
 
@@ -20,3 +21,19 @@ def test_updated() -> None:
     assert updated([a, b], [new, {"name": "C"}], ["B"]) == [new, {"name": "C"}]
     assert updated([], [new, a], []) == [new]
     assert updated([a, b], [], []) == [a, b]
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        ("apiVersion: v1\nkind: Pod\nspec: {containers: 3}", "unable to decode"),
+        ("apiVersion: example.com/v1\nkind: Deployment\nspec: 3", "unable to decode"),
+        ("spec: {}", "unable to decode"),
+        ("apiVersion: v1\nkind: Pod", 'unable to find container named "a"'),
+    ],
+)
+def test_set_reports_a_malformed_local_file_in_one_line(tmp_path, capsys, content, message):
+    (tmp_path / "file").write_text(content)
+    assert main(["set", "image", "--local", "-f", str(tmp_path / "file"), "a=b"], "knarr") == 1
+    (line,) = capsys.readouterr().err.splitlines()
+    assert message in line

@@ -94,8 +94,6 @@ $__NAMECompleterBlock = {
         $word, $about = $line.Split("`t", 2)
         [System.Management.Automation.CompletionResult]::new($word, $word, 'ParameterValue', "$about ")
     }
-    # Without any result, PowerShell offers files.
-    if ($lines.Count -eq 1 -and $lines[0] -ne ':0') { '' }
 }
 
 Register-ArgumentCompleter -Native -CommandName NAME -ScriptBlock $__NAMECompleterBlock

@@ -108,8 +108,13 @@ def _set_local(session: Session, flags: Flags, resources: list[str], change: Cha
     if resources or not flags.filename:
         raise CommandError(_LOCAL)
     errors: list[Exception] = []
-    for _, document in documents(session, flags):
-        item = _as_typed(document)
+    for source, document in documents(session, flags):
+        try:
+            item = _as_typed(document)
+        except ProtobufError as error:
+            reason = str(error).removeprefix("protobuf: ")
+            errors.append(CommandError(f'error: unable to decode "{source}": {reason}'))
+            continue
         before = deepcopy(item)
         try:
             change(item)
@@ -124,11 +129,9 @@ def _set_local(session: Session, flags: Flags, resources: list[str], change: Cha
 
 
 def _as_typed(item: Object) -> Object:
-    """The object as Go's types write it, with their empty fields, such as `status: {}`. Others stay unchanged."""
-    try:
-        typed: Object = protobuf_decode(protobuf_encode(item))
-    except ProtobufError:
-        return item
+    """The object as Go's types write it, with their empty fields, such as `status: {}`. Raises ProtobufError for
+    a field of the wrong type, or a kind that is not built in."""
+    typed: Object = protobuf_decode(protobuf_encode(item))
     return typed
 
 
@@ -155,6 +158,6 @@ def pod_spec(item: Object) -> Object:
 def chosen(spec: Object, pattern: str) -> Iterator[Object]:
     """The containers whose names match --containers."""
     expression = ".*".join(map(re.escape, pattern.split("*")))
-    for container in (*spec["containers"], *(spec.get("initContainers") or ())):
+    for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):
         if re.fullmatch(expression, container["name"]):
             yield container
