@@ -1,10 +1,10 @@
-"""A cluster of two hosts with real containers, made with the tests' helpers. Needs root."""
+"""A cluster of several hosts with real containers, made with the tests' helpers. Needs root."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from knarr.agent.daemons.containerd import import_images
@@ -20,15 +20,24 @@ from tests.cluster.nodes import joined
 
 @contextmanager
 def two_hosts(directory: Path, images: Path) -> Iterator[tuple[HostCluster, HostCluster]]:
-    """A master and a node, each in its own network namespace, with the images of this archive."""
-    with hosts(2) as [(first_name, first_address), (second_name, second_address)]:
-        first = HostCluster(directory / "node-1", first_address, 6443, "cri", namespace=first_name)
-        try:
-            done = first.up()
-            assert done.code == 0, done.err + logs(first)
-            with joined(first, directory / "node-2", "node-2", second_address, second_name) as second:
-                for host in (first, second):
-                    import_images(f"unix://{host.socket}", images)
-                yield first, second
-        finally:
-            first.down("--purge")
+    """A master and a node."""
+    with cluster_of(directory, images, masters=1, nodes=1) as (master, node):
+        yield master, node
+
+
+@contextmanager
+def cluster_of(directory: Path, images: Path, *, masters: int, nodes: int) -> Iterator[list[HostCluster]]:
+    """The masters and then the nodes, each in its own network namespace, with the images of this archive."""
+    with hosts(masters + nodes) as [(namespace, address), *others], ExitStack() as stack:
+        first = HostCluster(directory / "node-1", address, 6443, "cri", namespace=namespace)
+        stack.callback(first.down, "--purge")
+        done = first.up()
+        assert done.code == 0, done.err + logs(first)
+        started = [first]
+        for number, (namespace, address) in enumerate(others, 2):
+            name = f"node-{number}"
+            host = joined(first, directory / name, name, address, namespace, master=number <= masters)
+            started.append(stack.enter_context(host))
+        for each in started:
+            import_images(f"unix://{each.socket}", images)
+        yield started

@@ -3,8 +3,10 @@
 # usage: sh tests/program.sh NAME [VERSION]
 #   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, kustomize
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
-#   e2e.test, ginkgo, agnhost, nonewprivs
+#   e2e.test, ginkgo, agnhost, nonewprivs, sample-apiserver
 #       the conformance suite and the programs in its images; always built from the Go module
+#   metrics-server
+#       an aggregated API server; always built from the Go module
 #   victoria-logs, fluentforward
 #       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
@@ -30,6 +32,8 @@ kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
 e2e.test) go_package=$kubernetes/test/e2e ;;
 ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
 agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
+sample-apiserver) go_package=k8s.io/$name ;;
+metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
 victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
 fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
@@ -38,6 +42,7 @@ esac
 case $name in
 etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
 kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
+metrics-server) project=$name version=${2:-0.8.1} ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
@@ -83,8 +88,8 @@ from_go_module() {
         ldflags="$ldflags $stamp.gitVersion=v$version $stamp.gitMajor=1 $stamp.gitMinor=${conda_version#1.}"
     fi
     if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
-    # Nothing measures the conformance suite's programs, and they compile faster without optimization.
-    [ -n "$conda_package" ] || [ $project != kubernetes ] || set -- "$@" -gcflags 'all=-N -l -dwarf=false'
+    # Nothing measures these programs, and they compile faster without optimization.
+    case $project:$conda_package in kubernetes: | metrics-server:) set -- "$@" -gcflags 'all=-N -l -dwarf=false' ;; esac
     "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }

@@ -27,7 +27,7 @@ NATIVE = ROOT / "rust" / "knarr-gateway" / "src" / "native"
 HEALTH = ROOT / "rust" / "knarr-gateway" / "src" / "health.rs"
 LEADERSHIP = ROOT / "rust" / "knarr-gateway" / "src" / "leadership.rs"
 SERVER = ROOT / "python" / "knarr" / "apiserver" / "server.py"
-NODE = ROOT / "python" / "knarr" / "agent" / "server.py"
+NODE = ROOT / "python" / "knarr" / "agent" / "server" / "handlers.py"
 
 HEAD = """\
 # Endpoints

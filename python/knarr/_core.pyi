@@ -279,6 +279,9 @@ class Gateway:
         """The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, or
         after `seconds` or a `stop`."""
 
+    def has_controllers(self) -> bool:
+        """Whether controllers follow the leadership of this server."""
+
     def defined(self, known: int, seconds: float) -> int:
         """The revision of the last changed CustomResourceDefinition since the start. Returns as soon as it differs from
         `known`, or after `seconds` or a `stop`."""
@@ -313,6 +316,21 @@ class Gateway:
 
     def stop(self) -> None:
         """Stop serving. Returns when all current requests have ended, at most after two seconds."""
+
+@final
+class Aggregator:
+    """The part of a Gateway that proxies to the servers of APIServices."""
+
+    def __new__(cls, gateway: Gateway) -> Aggregator: ...
+    def set_certificate(self, certificate: bytes, key: bytes) -> None:
+        """Use this client certificate (PEM) for new connections. Raises ValueError; then the old one stays in use."""
+
+    def fetch(self, group: str, version: str, path: str, accept: str, *, verify: bool = True) -> tuple[int, str, bytes]:
+        """GET `path` from the server of a group version. Returns (code, content_type, body). verify: check the server's
+        certificate as its APIService says. Raises ConnectionError."""
+
+    def stop(self) -> None:
+        """Make current and later calls of `fetch` fail."""
 
 @final
 class Scheduler:

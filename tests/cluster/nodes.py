@@ -12,17 +12,20 @@ from .hosts import HostCluster
 
 
 @contextmanager
-def joined(first: Cluster, folder: Path, name: str, address: str, namespace: str = "") -> Iterator[HostCluster]:
+def joined(
+    first: Cluster, folder: Path, name: str, address: str, namespace: str = "", *, master: bool = False
+) -> Iterator[HostCluster]:
     """`knarr join` as a user types it. The node has the same runtime as the first one. namespace: the host's network
     namespace; None for a hollow node."""
     from knarr.kits.certificates import key_hash
 
     made = HostCluster(folder, address, first.port, first.runtime, node=name, namespace=namespace)
-    token = run(KNARR, "token", "create", "--data-dir", first.data_dir)
+    role = ["--master"] if master else []
+    token = run(KNARR, "token", "create", *role, "--data-dir", first.data_dir)
     assert token.code == 0, token.err
     try:
         done = run(
-            *made.prefix, KNARR, "join", "--data-dir", folder, "--node-name", name, "--node-ip", address,
+            *made.prefix, KNARR, "join", *role, "--data-dir", folder, "--node-name", name, "--node-ip", address,
             "--runtime", first.runtime, "--server", f"https://{first.address}:{first.port}",
             "--token", token.out.strip(), "--ca-hash", key_hash((first.data_dir / "pki" / "ca.crt").read_bytes()),
         )  # fmt: skip

@@ -2,8 +2,9 @@
 
 usage: python -m tests.conformance.images DEBIAN_ROOT OUT.tar      (tests/conformance.sh runs it)
 
-agnhost and nonewprivs are Kubernetes' own programs. The other images have only what the tests use: busybox serves the
-pages of httpd and nginx, and Debian provides dig and curl. Names and tags: test/utils/image/manifest.go of Kubernetes.
+agnhost, nonewprivs, sample-apiserver and etcd are the real programs. The other images have only what the tests use:
+busybox serves the pages of httpd and nginx, and Debian provides dig and curl.
+Names and tags: test/utils/image/manifest.go of Kubernetes.
 """
 
 from __future__ import annotations
@@ -28,6 +29,14 @@ Fill = Callable[[tarfile.TarFile], None]
 PREFIX = "registry.k8s.io/e2e-test-images"
 UNUSED = re.compile(r"(usr/share/(doc|man|locale|info)|var/cache/apt|var/lib/apt/lists|dev|proc|sys)/")
 HTDOCS = "usr/local/apache2/htdocs"
+# Tests expect busybox's shell, with its messages. But Debian's build of it drops environment variables whose names are
+# no identifiers, and other tests print such variables. Only then is the shell bash.
+SHELL = b"""#!/bin/bash-static
+while IFS= read -r -d '' variable; do
+    [[ $variable =~ ^[A-Za-z_][A-Za-z_0-9]*= ]] || exec -a "$0" /bin/bash-static "$@"
+done </proc/self/environ
+exec -a "$0" /bin/busybox "$@"
+"""
 
 
 def files(contents: Mapping[str, bytes], mode: int = 0o644) -> Fill:
@@ -75,8 +84,7 @@ def build(debian_root: Path, out: Path) -> None:
     archive = pause_archive("registry.k8s.io/pause:3.10.1")
     debian = archive.layer(debian_files(debian_root))
     agnhost = [debian, archive.layer(agnhost_files(debian_root))]
-    # Busybox's shell drops environment variables whose names are no identifiers, and tests print such variables.
-    shell = archive.layer(files({"bin/sh": Path("/bin/bash-static").read_bytes()}, 0o755))
+    shell = archive.layer(files({"bin/sh": SHELL, "bin/bash-static": Path("/bin/bash-static").read_bytes()}, 0o755))
     busybox = [archive.layer(busybox_files(Path(find_busybox() or "busybox"))), shell]
     page = archive.layer(files({f"{HTDOCS}/index.html": b"<html><body><h1>It works!</h1></body></html>\n"}))
     setuid = archive.layer(files({"usr/local/bin/nnp": program("nonewprivs").read_bytes()}, 0o6755))
@@ -85,6 +93,10 @@ def build(debian_root: Path, out: Path) -> None:
     archive.image(f"{PREFIX}/busybox:1.37.0-1", busybox, Cmd=["sh"])
     archive.image(f"{PREFIX}/jessie-dnsutils:1.7", [debian], Cmd=["bash"])
     archive.image(f"{PREFIX}/nonewprivs:1.3", [*busybox, setuid], Cmd=["nnp"])
+    sample = archive.layer(files({"sample-apiserver": program("sample-apiserver").read_bytes()}, 0o755))
+    archive.image(f"{PREFIX}/sample-apiserver:1.29.2", [*busybox, sample], Entrypoint=["/sample-apiserver"])
+    etcd = archive.layer(files({"usr/local/bin/etcd": program("etcd").read_bytes()}, 0o755))
+    archive.image("registry.k8s.io/etcd:3.6.4-0", [debian, etcd], Cmd=["etcd"])
     for name in ("httpd:2.4.38-4", "httpd:2.4.39-4", "nginx:1.14-4", "nginx:1.15-4"):
         archive.image(f"{PREFIX}/{name}", [*busybox, page], Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
     for name in ("kitten", "nautilus"):

@@ -1,4 +1,4 @@
-"""Runs tests of Kubernetes' conformance suite on a new knarr cluster of two hosts. tests/conformance.sh sets up what it
+"""Runs tests of Kubernetes' conformance suite on a new knarr cluster. tests/conformance.sh sets up what it
 needs, and describes the options.
 
 Prints each failure with its reason, and exits with 1 if there is one. Serial tests run alone, after the others. The
@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from bench import results
-from bench.hosts import two_hosts
+from bench.hosts import cluster_of
 from bench.processes import exit_on_sigterm
 from bench.programs import ROOT, program
 from tools import gen_results
@@ -77,6 +77,7 @@ def parse_options() -> argparse.Namespace:
     selection.add_argument("--all", action="store_true")
     selection.add_argument("--list", type=Path, default=PASSES)
     selection.add_argument("--focus")
+    parser.add_argument("--masters", type=int, choices=(1, 3), default=3)
     parser.add_argument("--procs", type=int, default=6)
     parser.add_argument("--record", action="store_true")
     parser.add_argument("--out", type=Path, default=CACHE / "last-run")
@@ -91,13 +92,15 @@ def main() -> int:
     out, origin = options.out.resolve(), results.Origin.now("sh tests/conformance.sh --all")
     names = [] if options.all or options.focus else options.list.read_text().splitlines()
     focus = [re.escape(name) for name in names] or [options.focus or r"\[Conformance\]"]
+    nodes = int(options.masters == 1)  # masters run pods too, and some tests need a second host
     exit_on_sigterm()
     with (
         tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch,
-        two_hosts(Path(scratch), CACHE / "images.tar") as hosts,  # some tests need a second node
+        cluster_of(Path(scratch), CACHE / "images.tar", masters=options.masters, nodes=nodes) as hosts,
     ):
         try:
-            reasons = run_all(hosts[0].prefix, hosts[0].kubeconfig, focus, options.procs, out)
+            master = hosts[options.masters - 1]  # of several, one that does not lead at first
+            reasons = run_all(master.prefix, master.kubeconfig, focus, options.procs, out)
         finally:
             for host in hosts:
                 shutil.copytree(host.data_dir / "logs", out / host.node, dirs_exist_ok=True)

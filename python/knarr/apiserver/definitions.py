@@ -2,7 +2,8 @@
 
 Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader decides
 that: it serves the kind first, and then says so in the definition's status. It also deletes the objects of a deleted
-definition. Which kinds a definition declares, and which names are free, is in `custom.py`.
+definition. Which kinds a definition declares, and which names are free, is in `custom.py`. The same thread
+tells the aggregator to read changed APIServices.
 """
 
 from __future__ import annotations
@@ -83,6 +84,7 @@ class Definitions:
                 self._update(name, term)
             except Exception as error:  # noqa: BLE001 - the other kinds must be served
                 log.warning("definition %s: %s", name, error)
+        self._server.aggregator.look(term)
         self._server.gateway.serve_defined(self._seen)
 
     def _run(self) -> None:

@@ -12,36 +12,66 @@ import base64
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from types import MappingProxyType
+from typing import Any, Final, NamedTuple
 
 Json = dict[str, Any]
 Kind = Mapping[str, Any]
+GroupVersion = tuple[str, str]
 
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
 
-# kube-apiserver's order of groups, by their priority; others follow by name.
-GROUP_ORDER = (
-    "apiregistration.k8s.io",
-    "apps",
-    "events.k8s.io",
-    "authentication.k8s.io",
-    "authorization.k8s.io",
-    "autoscaling",
-    "batch",
-    "certificates.k8s.io",
-    "networking.k8s.io",
-    "policy",
-    "rbac.authorization.k8s.io",
-    "storage.k8s.io",
-    "admissionregistration.k8s.io",
-    "apiextensions.k8s.io",
-    "scheduling.k8s.io",
-    "coordination.k8s.io",
-    "node.k8s.io",
-    "discovery.k8s.io",
-    "resource.k8s.io",
-    "flowcontrol.apiserver.k8s.io",
-)
+
+class Priority(NamedTuple):
+    """An APIService's groupPriorityMinimum and versionPriority. The higher ones are listed first."""
+
+    group: int
+    version: int
+
+
+# kube-apiserver's priorities of the built-in groups.
+_GROUP_PRIORITIES: Final = {
+    "apiregistration.k8s.io": 20001,  # above any that an APIService may have
+    "": 18000,
+    "apps": 17800,
+    "events.k8s.io": 17750,
+    "authentication.k8s.io": 17700,
+    "authorization.k8s.io": 17600,
+    "autoscaling": 17500,
+    "batch": 17400,
+    "certificates.k8s.io": 17300,
+    "networking.k8s.io": 17200,
+    "policy": 17100,
+    "rbac.authorization.k8s.io": 17000,
+    "storage.k8s.io": 16800,
+    "admissionregistration.k8s.io": 16700,
+    "apiextensions.k8s.io": 16700,
+    "scheduling.k8s.io": 16600,
+    "coordination.k8s.io": 16500,
+    "node.k8s.io": 16300,
+    "discovery.k8s.io": 16200,
+    "resource.k8s.io": 16200,
+    "flowcontrol.apiserver.k8s.io": 16100,
+}
+# Those of the built-in versions, where they are not 15.
+_VERSION_PRIORITIES: Final = {
+    ("", "v1"): 1,
+    ("autoscaling", "v2"): 30,
+    ("resource.k8s.io", "v1"): 21,
+    ("flowcontrol.apiserver.k8s.io", "v1"): 21,
+}
+_CUSTOM_PRIORITY: Final = Priority(1000, 100)
+
+
+class Registered(NamedTuple):
+    """What APIServices add. remote: the resources of the group versions that other servers serve, in the form of
+    aggregated discovery; None while a server is unavailable."""
+
+    priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
+    remote: Mapping[GroupVersion, list[Json] | None] = MappingProxyType({})
+
+
+_NONE: Final = Registered()
 
 # Paths that exist whatever the kinds are.
 FIXED_PATHS = (
@@ -65,17 +95,25 @@ def group_version(group: str, version: str) -> str:
     return f"{group}/{version}" if group else version
 
 
-def groups(kinds: Iterable[Kind]) -> dict[str, list[str]]:
+def default_priority(version: GroupVersion) -> Priority:
+    if version[0] not in _GROUP_PRIORITIES:
+        return _CUSTOM_PRIORITY
+    return Priority(_GROUP_PRIORITIES[version[0]], _VERSION_PRIORITIES.get(version, 15))
+
+
+def groups(kinds: Iterable[Kind], registered: Registered = _NONE) -> dict[str, list[str]]:
     """Named groups in kube-apiserver's order, each with its versions, the preferred one first. The core group is not
     included.
     """
-    found: dict[str, set[str]] = {}
-    for kind in kinds:
-        if kind["group"]:
-            found.setdefault(kind["group"], set()).add(kind["version"])
-    rank = {group: i for i, group in enumerate(GROUP_ORDER)}
-    ordered = sorted(found, key=lambda group: (rank.get(group, len(rank)), group))
-    return {group: sorted(found[group], key=version_rank) for group in ordered}
+    found: dict[str, dict[str, Priority]] = {}
+    for each in {(kind["group"], kind["version"]) for kind in kinds if kind["group"]} | set(registered.remote):
+        found.setdefault(each[0], {})[each[1]] = registered.priorities.get(each) or default_priority(each)
+    ordered = sorted(found, key=lambda group: (-max(found[group].values()).group, group))
+    return {group: _preferred_first(found[group]) for group in ordered}
+
+
+def _preferred_first(versions: Mapping[str, Priority]) -> list[str]:
+    return sorted(versions, key=lambda version: (-versions[version].version, version_rank(version)))
 
 
 def version_rank(version: str) -> tuple[int, int, int, str]:
@@ -117,23 +155,25 @@ def _group(group: str, versions: Sequence[str]) -> Json:
     return {"name": group, "versions": listed, "preferredVersion": listed[0]}
 
 
-def paths(kinds: Iterable[Kind]) -> Json:
+def paths(kinds: Iterable[Kind], registered: Registered = _NONE) -> Json:
     """`/`: the list of paths."""
-    versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in groups(kinds).items() for v in ("", *vs)]
+    listed = groups(kinds, registered)
+    versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in listed.items() for v in ("", *vs)]
     return {"paths": sorted([*FIXED_PATHS, *versions])}
 
 
-def api_group_list(kinds: Iterable[Kind]) -> Json:
+def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Json:
     """`/apis`."""
-    return {"kind": "APIGroupList", "apiVersion": "v1", "groups": [_group(g, v) for g, v in groups(kinds).items()]}
+    listed = [_group(group, versions) for group, versions in groups(kinds, registered).items()]
+    return {"kind": "APIGroupList", "apiVersion": "v1", "groups": listed}
 
 
 _CUSTOM_VERBS: Final = ("delete", "deletecollection", "get", "list", "patch", "create", "update", "watch")
 
 
-def api_group(kinds: Iterable[Kind], group: str) -> Json | None:
+def api_group(kinds: Iterable[Kind], group: str, registered: Registered = _NONE) -> Json | None:
     """`/apis/GROUP`; None for a group without kinds."""
-    versions = groups(kinds).get(group)
+    versions = groups(kinds, registered).get(group)
     return {"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)} if versions else None
 
 
@@ -223,20 +263,26 @@ def _discovered(kind: Kind) -> Json:
     return out | ({"subresources": subs} if subs else {})
 
 
-def aggregated(kinds: Sequence[Kind], core: bool, version: str = "v2") -> Json:
+def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered: Registered) -> Json:
+    if version not in registered.remote:
+        resources = [_discovered(kind) for kind in _of(kinds, *version)]
+    elif (remote := registered.remote[version]) is None:
+        return {"version": version[1], "freshness": "Stale"}
+    else:
+        resources = remote
+    return {"version": version[1], "resources": resources, "freshness": "Current"}
+
+
+def aggregated(kinds: Sequence[Kind], core: bool, version: str = "v2", registered: Registered = _NONE) -> Json:
     """An APIGroupDiscoveryList: of the core group (`/api`) or of all others (`/apis`). version: v2 or v2beta1."""
-    listed = {"": ["v1"]} if core else groups(kinds)
-    items: list[Json] = []
-    for group, versions in listed.items():
-        found = [(v, _of(kinds, group, v)) for v in versions]
-        items.append(
-            {
-                "metadata": {"name": group} if group else {},
-                "versions": [
-                    {"version": v, "resources": [_discovered(k) for k in of], "freshness": "Current"} for v, of in found
-                ],
-            }
-        )
+    listed = {"": ["v1"]} if core else groups(kinds, registered)
+    items = [
+        {
+            "metadata": {"name": group} if group else {},
+            "versions": [_discovered_version(kinds, (group, each), registered) for each in versions],
+        }
+        for group, versions in listed.items()
+    ]
     return {
         "kind": "APIGroupDiscoveryList",
         "apiVersion": f"apidiscovery.k8s.io/{version}",

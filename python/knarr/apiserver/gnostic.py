@@ -63,12 +63,15 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
         "put": (3, "Operation"),
         "post": (4, "Operation"),
         "delete": (5, "Operation"),
+        "options": (6, "Operation"),
+        "head": (7, "Operation"),
         "patch": (8, "Operation"),
         "parameters": (9, "Parameter"),
         "x": (10, ""),
     },
     "Operation": {
         "tags": (1, "string"),
+        "summary": (2, "string"),
         "description": (3, "string"),
         "operationId": (5, "string"),
         "produces": (6, "string"),
@@ -122,6 +125,7 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
         "pattern": (13, "string"),
         "maxItems": (14, "int"),
         "minItems": (15, "int"),
+        "uniqueItems": (16, "bool"),
         "maxProperties": (17, "int"),
         "minProperties": (18, "int"),
         "required": (19, "string"),
@@ -129,7 +133,10 @@ MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
         "additionalProperties": (21, "AdditionalProperties"),
         "type": (22, "Type"),
         "items": (23, "Items"),
+        "allOf": (24, "Schema"),
         "properties": (25, "map:Schema"),
+        "readOnly": (27, "bool"),
+        "example": (30, "any"),
         "x": (31, ""),
     },
 }
@@ -203,7 +210,7 @@ def message(name: str, value: Mapping[str, Any]) -> bytes:
         if key not in fields:
             raise ValueError(f"{name} has no field {key!r}")
         number, form = fields[key]
-        if isinstance(part, list) and form != "map:Schema" and key != "default":
+        if isinstance(part, list) and form != "map:Schema" and key not in ("default", "example"):
             out += [_field(number, form, one) for one in part]
         else:
             out.append(_field(number, form, part))

@@ -115,6 +115,10 @@ class Route:
     authorizes: bool = False
 
 
+def wants_table(request: Request) -> bool:
+    return "as=Table" in request.headers.get("accept", "").split(",")[0]
+
+
 def answer(request: Request, value: Object, code: int = 200, protobuf: bool = True) -> Response:
     """An object in the client's preferred encoding, out of those its type has. protobuf: whether it has that one."""
     for accepted in request.headers.get("accept", JSON).split(","):

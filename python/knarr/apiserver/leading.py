@@ -95,7 +95,8 @@ class Leading:
         bootstrap.ensure(local, ipaddress.ip_network(self._options.service_cidr), self._options.port)
 
     def _publish_client_ca(self, local: Local) -> None:
-        publish_client_ca(local, (Path(self._options.pki_dir) / "ca.crt").read_text())
+        authority, front_proxy = (Path(self._options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))
+        publish_client_ca(local, authority.read_text(), front_proxy.read_text() if front_proxy.exists() else "")
 
     def _masters(self) -> list[str]:
         """The addresses that can currently serve the API, as far as the leader knows."""

@@ -15,7 +15,8 @@ from functools import cached_property
 from typing import Any
 
 from knarr.apiserver import openapi_custom, openapi_paths
-from knarr.apiserver.discovery import group_version
+from knarr.apiserver.aggregation.documents import OpenApi
+from knarr.apiserver.discovery import GroupVersion, group_version
 from knarr.apiserver.type_tables import table
 
 Json = dict[str, Any]
@@ -332,7 +333,7 @@ def _same(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
 
 class Documents:
     """All OpenAPI documents for one set of kinds. Each part is built at its first request. before: the documents of an
-    earlier set, whose unchanged parts are used again."""
+    earlier set, whose unchanged parts are used again. remote: those of aggregated APIs."""
 
     def __init__(
         self,
@@ -340,7 +341,9 @@ class Documents:
         version: str = "1.34",
         schema_of: Callable[[Kind], Json] | None = None,
         before: Documents | None = None,
+        remote: Mapping[GroupVersion, OpenApi] | None = None,
     ) -> None:
+        self.remote = {"apis/{}/{}".format(*version): each for version, each in sorted((remote or {}).items())}
         self.info = {"title": "Kubernetes", "version": version}
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
         reused = before is not None and _same(before.built_in.kinds, own)
@@ -357,6 +360,8 @@ class Documents:
 
     def v3(self, path: str) -> bytes | None:
         """The document of one group version; None if it does not exist."""
+        if path in self.remote:
+            return self.remote[path].v3
         if path not in self.custom:
             return self.built_in.v3.get(path)
         if path not in self._v3:
@@ -377,13 +382,16 @@ class Documents:
     @cached_property
     def index(self) -> bytes:
         """`/openapi/v3`: the URLs of all group versions, with the hash of their contents."""
-        paths = sorted(self.built_in.v3.keys() | self.custom.keys())
+        paths = sorted(
+            self.built_in.v3.keys() | self.custom.keys() | {path for path, each in self.remote.items() if each.v3}
+        )
         urls = {path: {"serverRelativeURL": f"/openapi/v3/{path}?hash={self.hash(path)}"} for path in paths}
         return encode({"paths": urls})
 
     @cached_property
     def v2(self) -> bytes:
         parts = [self.built_in.v2, *(each.v2 for each in self.custom.values())]
+        parts.append((encode(self._remote_v2["paths"])[1:-1], encode(self._remote_v2["definitions"])[1:-1]))
         paths, definitions = (b",".join(part for part in some if part) for some in zip(*parts, strict=True))
         head, tail = encode({"swagger": "2.0", "info": self.info}), {"securityDefinitions": SECURITY}
         end = encode(tail | {"security": [{"BearerToken": []}]})
@@ -391,8 +399,25 @@ class Documents:
 
     @cached_property
     def v2_protobuf(self) -> bytes:
+        from knarr.apiserver import gnostic
+
         # Protobuf messages are merged by joining them.
-        return b"".join([self.built_in.v2_protobuf, *(each.v2_protobuf for each in self.custom.values())])
+        remote = [gnostic.encode(self._remote_v2)] if self.remote else []
+        return b"".join([self.built_in.v2_protobuf, *(each.v2_protobuf for each in self.custom.values()), *remote])
+
+    @cached_property
+    def _remote_v2(self) -> Json:
+        """The paths and definitions of aggregated APIs. Of definitions with the same name, such as ObjectMeta, ours
+        stays, or else the first."""
+        merged: Json = {"paths": {}, "definitions": {}}
+        parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
+        local: list[BuiltIn | OfCustom] = [self.built_in, *self.custom.values()] if parts else []
+        taken = {name for each in local for name in json.loads(b"{%s}" % each.v2[1])}
+        for part in parts:
+            merged["paths"] |= part["paths"]
+            merged["definitions"] |= {name: each for name, each in part["definitions"].items() if name not in taken}
+            taken.update(part["definitions"])
+        return merged
 
 
 def encode(document: Json) -> bytes:

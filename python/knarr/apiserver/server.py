@@ -16,6 +16,7 @@ from knarr import _core
 from knarr._released import earlier_order
 from knarr.admission import all_plugins
 from knarr.apiserver import routes
+from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.definitions import Definitions
 from knarr.apiserver.figures import store_metrics
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
@@ -47,7 +48,8 @@ SELF = ("system:apiserver", ["system:masters", "system:authenticated"])
 @earlier_order(5, "fsync", when=lambda value: isinstance(value, int))
 @dataclass(frozen=True, slots=True)
 class Options:
-    """One server of a cluster. pki_dir contains the ca, apiserver, kubelet-client and sa files (.crt, .key).
+    """One server of a cluster. pki_dir contains the ca, apiserver, kubelet-client and sa files (.crt, .key),
+    and for aggregated APIs front-proxy-ca.crt and the front-proxy-client files.
     pod_ranges: the pod network and the prefix length of a node's range; with None, Nodes get no range. settings: what
     joining hosts are told. member: how the store takes part in a group of several members, in the form of
     `_core.Store.open`. etcd: the external store, in the form of `_core.Store.connect`; then store_dir is only for
@@ -109,6 +111,8 @@ class ApiServer:
             self.add_route(route)
         self.scheduler: _core.Scheduler | None = None
         self.leading: Leading | None = None
+        self.controllers_in_process = False
+        self.aggregator = Aggregator(self)
         self.definitions = Definitions(self)
         self.pki_dir: str | None = None
         self.usage = Usage(lambda node: from_agent(self.pki_dir, node))
@@ -153,6 +157,7 @@ class ApiServer:
             options.pod_ranges,
             options.node_ports,
         )
+        made.aggregator.load_certificate(pki)
         made.store_dir = options.store_dir
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
         made.shares, made.logs = options.shares, options.logs
@@ -168,6 +173,7 @@ class ApiServer:
         self.leading = Leading(self, options)
         self.leading.look(0)
         self.definitions.look()
+        self.aggregator.start()
         self.scheduler = self._scheduler(options.scheduler_config)
         pki = Path(options.pki_dir)
         for host in dict.fromkeys((options.address, "127.0.0.1")):
@@ -192,13 +198,14 @@ class ApiServer:
             ) from None
 
     def reload_certificates(self, options: Options) -> None:
-        """Use the current certificates in the files for clients and kubelets. Raises OSError, ValueError; then the old
-        ones stay in use."""
+        """Use the current certificates in the files for clients, kubelets and aggregated servers. Raises OSError,
+        ValueError; then the old ones stay in use."""
         pki = Path(options.pki_dir)
         self.gateway.reload_certificates()
         self.gateway.set_kubelet_client(
             *((pki / name).read_bytes() for name in ("ca.crt", "kubelet-client.crt", "kubelet-client.key"))
         )
+        self.aggregator.load_certificate(pki)
 
     def stop(self) -> None:
         """Stop serving, then leading and scheduling, then the store."""
@@ -206,6 +213,7 @@ class ApiServer:
             self._streams.stop()
         self.gateway.stop()
         self.definitions.stop()
+        self.aggregator.stop()
         if self.leading is not None:
             self.leading.stop()
         if self.scheduler is not None:

@@ -3,8 +3,8 @@
 A master has the CA's key and signs its own certificates. A node does not have the key. Here it only checks the
 certificates that it got when it joined; it asks a master to renew them (join.py).
 
-The certificates for the Raft port have their own CA. Each master derives its key from the key of the cluster's CA,
-so it is never stored or sent (raft_ca.py).
+The certificates for the Raft port (raft_ca.py) and for aggregated API servers have CAs of their own. Each master
+derives their keys from the key of the cluster's CA, so they are never stored or sent.
 
 Keys are ECDSA P-256, and files with keys have mode 0600. A certificate is replaced if it is missing, lacks a
 required name, was signed by another CA, or has only a third of its lifetime left. The CA and the key that signs
@@ -32,9 +32,11 @@ from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, Leaf, general_names, 
 from knarr.kits.paths import make_directory
 
 AUTHORITY_DAYS = 3650
-# Masters of all versions must arrive at the same Raft CA, so its name and the derivation of its key never change.
+# Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
 RAFT_AUTHORITY_NAME = "knarr-raft"
 RAFT_KEY_LABEL = b"knarr raft ca 1"
+FRONT_PROXY_AUTHORITY = "front-proxy-ca"
+FRONT_PROXY_KEY_LABEL = b"knarr front proxy ca 1"
 P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 PUT_BACK = "restore it, or delete the cluster with `knarr down --purge` and start again"
 
@@ -91,6 +93,7 @@ def ensure(config: Config, anew: bool = False) -> None:
         ensure_leaf(folder, leaf, authority, authority_key, anew)
     raft_authority, raft_key = ensure_raft_authority(folder, authority, authority_key)
     ensure_leaf(folder, member_leaf(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
+    ensure_front_proxy(folder, authority, authority_key, anew)
     kubeconfig.write_all(config)
 
 
@@ -125,23 +128,40 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
 def ensure_raft_authority(
     folder: Path, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    """The Raft CA that belongs to this cluster CA. Each master signs its own copy of the certificate; the copies have
-    the same name and key, and so trust the same certificates."""
-    path, key = folder / f"{raft_ca.AUTHORITY}.crt", raft_authority_key(authority_key)
+    """The Raft CA that belongs to this cluster CA."""
+    key = derived_key(authority_key, RAFT_KEY_LABEL)
+    return ensure_derived_authority(folder / f"{raft_ca.AUTHORITY}.crt", RAFT_AUTHORITY_NAME, key, authority), key
+
+
+def ensure_front_proxy(
+    folder: Path, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey, anew: bool = False
+) -> None:
+    """The certificate with which a master tells aggregated API servers who the user is. The cluster's CA must not sign
+    it: whoever may get a client certificate could then claim to be anybody."""
+    key = derived_key(authority_key, FRONT_PROXY_KEY_LABEL)
+    issuer = ensure_derived_authority(folder / f"{FRONT_PROXY_AUTHORITY}.crt", FRONT_PROXY_AUTHORITY, key, authority)
+    ensure_leaf(folder, Leaf("front-proxy-client", "front-proxy-client"), issuer, key, anew)
+
+
+def ensure_derived_authority(
+    path: Path, name: str, key: ec.EllipticCurvePrivateKey, authority: x509.Certificate
+) -> x509.Certificate:
+    """A CA that lasts as long as the cluster's. Each master signs its own copy of the certificate; the copies have the
+    same name and key, and so trust the same certificates."""
     with suppress(FileNotFoundError, Refusal):  # a missing or damaged one is created again
         found = read_certificate(path)
         if found.public_key() == key.public_key() and found.not_valid_after_utc == authority.not_valid_after_utc:
-            return found, key
-    made = self_signed(RAFT_AUTHORITY_NAME, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
+            return found
+    made = self_signed(name, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
     write_private(path, made.public_bytes(serialization.Encoding.PEM))
-    return made, key
+    return made
 
 
-def raft_authority_key(authority_key: ec.EllipticCurvePrivateKey) -> ec.EllipticCurvePrivateKey:
-    """The key of the Raft CA: HKDF-SHA256 of the cluster CA's private key. The output is 128 bits longer than the key,
-    so that the remainder is unbiased."""
+def derived_key(authority_key: ec.EllipticCurvePrivateKey, label: bytes) -> ec.EllipticCurvePrivateKey:
+    """HKDF-SHA256 of the cluster CA's private key. The output is 128 bits longer than the key, so that the remainder is
+    unbiased."""
     secret = authority_key.private_numbers().private_value.to_bytes((authority_key.key_size + 7) // 8)
-    derived = HKDF(hashes.SHA256(), length=48, salt=None, info=RAFT_KEY_LABEL).derive(secret)
+    derived = HKDF(hashes.SHA256(), length=48, salt=None, info=label).derive(secret)
     return ec.derive_private_key(int.from_bytes(derived) % (P256_ORDER - 1) + 1, ec.SECP256R1())
 
 

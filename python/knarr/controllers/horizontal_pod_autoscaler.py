@@ -1,6 +1,6 @@
 """HorizontalPodAutoscaler: every 15 seconds, sets the replicas of a workload according to its metrics.
 
-    scale of the target -> usage of its pods (metrics.k8s.io) -> recommendation -> pace -> new scale
+    scale of the target -> resource, custom and external metrics -> recommendation -> pace -> new scale
 
 With several metrics the highest recommendation wins. If a metric is unavailable, the others can scale up, but not down.
 Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`.
@@ -17,6 +17,7 @@ from urllib.parse import quote
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
 from knarr.codec import Quantity
+from knarr.controllers._autoscaler.custom import Workload, find_resource, measure
 from knarr.controllers._autoscaler.pace import Change, Past, Recommendation, step
 from knarr.controllers._autoscaler.replicas import Decision, Tolerance, Unmeasured, Usage, Wanted, decide, usages
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
@@ -41,7 +42,7 @@ _KNOWN: Final = {
     (each.group, each.kind): each for each in (DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, REPLICATION_CONTROLLERS)
 }
 _UNABLE: Final = "the HPA controller was unable to get the target's current scale: "
-_NOWHERE: Final = "no custom metrics API (custom.metrics.k8s.io) registered"
+_OF_RESOURCES: Final = ("Resource", "ContainerResource")
 
 
 class Autoscaler(NamedTuple):
@@ -213,15 +214,12 @@ def _past(views: Views, key: str, current: int, now: datetime) -> Past:
 def _scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
     """The target's resource and its scale. Raises Refused."""
     wanted = hpa.spec["scaleTargetRef"]
-    group, _, version = wanted.get("apiVersion", "v1").rpartition("/")
+    group = wanted.get("apiVersion", "v1").rpartition("/")[0]
     target = _KNOWN.get((group, wanted["kind"]))
     if target is None:
-        (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
-        listed = [] if isinstance(served, ApiError) else served.get("resources") or []
-        plural = next((one["name"] for one in listed if one["kind"] == wanted["kind"] and "/" not in one["name"]), None)
-        if plural is None:
-            raise Refused("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')
-        target = Resource(group, version, plural, wanted["kind"])
+        target = find_resource(views, wanted)
+    if target is None:
+        raise Refused("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')
     (scale,) = views.ask(Question(target.path(hpa.namespace, wanted["name"], "scale")))
     if isinstance(scale, ApiError):
         raise Refused("FailedGetScale", scale.message)
@@ -245,7 +243,8 @@ def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
         look.set("ScalingActive", "False", "InvalidSelector", message)
         return Found(None, "", [], "selector is required")
     chosen = f"?labelSelector={quote(selector, safe='')}"
-    listed, measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in (PODS, _METRICS)))
+    needed = (PODS, _METRICS) if any(each["type"] in _OF_RESOURCES for each in hpa.spec["metrics"]) else (PODS,)
+    listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in needed))
     pods = [] if isinstance(listed, ApiError) else listed["items"]
     current = scale["spec"].get("replicas", 0)
     _past(views, key, current, look.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
@@ -257,9 +256,14 @@ def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
     best: tuple[int, str] | None = None
     statuses: list[Object] = []
     failures: list[Refused] = []
+    actual = scale["status"].get("replicas", 0)
+    workload = Workload(hpa.namespace, selector, pods, current, actual, _tolerance(hpa.spec), look.now)
     for metric in hpa.spec["metrics"]:
         try:
-            replicas, name, status = _one(look, metric, pods, measured, current)
+            if metric["type"] in _OF_RESOURCES:
+                replicas, name, status = _one(look, metric, pods, measured[0], current)
+            else:
+                replicas, name, status = _from_adapter(views, look, metric, workload)
         except Refused as error:
             failures.append(error)
             statuses.append({"type": ""})
@@ -294,11 +298,9 @@ def _rivals(views: Views, key: str, hpa: Autoscaler) -> list[str]:
 def _one(
     look: Look, metric: Object, pods: Sequence[Object], measured: Object | ApiError, current: int
 ) -> tuple[int, str, Object]:
-    """The number of replicas for one metric, the metric's name, and its status. Raises Refused."""
+    """The number of replicas for one resource metric, the metric's name, and its status. Raises Refused."""
     kind = metric["type"]
     source = metric[_SOURCES[kind]]
-    if kind not in ("Resource", "ContainerResource"):
-        raise _elsewhere(look, kind, source)
     target, resource, container = source["target"], source["name"], source.get("container", "")
     percent = None if "averageValue" in target else target["averageUtilization"]
     wanted = Wanted(resource, percent, 0 if percent is not None else Quantity(target["averageValue"]).milli, container)
@@ -355,34 +357,18 @@ def _tolerance(spec: Object) -> Tolerance:
     return Tolerance(*(_TOLERANCE if given is None else Quantity(given).milli / 1000 for given in (down, up)))
 
 
-def _elsewhere(look: Look, kind: str, source: Object) -> Refused:
-    """Metrics of an application or from outside the cluster: no API provides them here."""
-    name, namespace = source["metric"]["name"], look.hpa.namespace
-    unable = "unable to fetch metrics from custom metrics API: " + _NOWHERE
-    if kind == "Pods":
-        why = f"unable to get metric {name}: {unable}"
-    elif kind == "Object":
-        about = source["describedObject"]
-        why = f"unable to get metric {name}: {about['kind']} on {namespace} {about['name']}/{unable}"
-    else:
-        selected = _go(source["metric"].get("selector"))
-        missing = f"the server could not find the requested resource (get {name}.external.metrics.k8s.io)"
-        unable = f"unable to fetch metrics from external metrics API: {missing}"
-        why = f"unable to get external metric {namespace}/{name}/{selected}: {unable}"
-    reason = f"FailedGet{kind}Metric"
-    look.warn(reason, why)
-    of = f"{name} external" if kind == "External" else kind.lower()
-    return Refused(reason, why, f"failed to get {of} metric value: {why}")
-
-
-def _go(selector: Object | None) -> str:
-    """A LabelSelector as Go prints it."""
-    if selector is None:
-        return "nil"
-    labels = "".join(f"{key}: {value}," for key, value in sorted((selector.get("matchLabels") or {}).items()))
-    return (
-        f"&LabelSelector{{MatchLabels:map[string]string{{{labels}}},MatchExpressions:[]LabelSelectorRequirement{{}},}}"
-    )
+def _from_adapter(views: Views, look: Look, metric: Object, workload: Workload) -> tuple[int, str, Object]:
+    """Like `_one`, for a custom or external metric."""
+    kind = metric["type"]
+    source = metric[_SOURCES[kind]]
+    try:
+        replicas, name, status = measure(views, kind, source, workload)
+    except Unmeasured as error:
+        reason, why = f"FailedGet{kind}Metric", str(error)
+        look.warn(reason, why)
+        of = f"{source['metric']['name']} external" if kind == "External" else kind.lower()
+        raise Refused(reason, why, f"failed to get {of} metric value: {why}") from None
+    return replicas, name, {"type": kind, _SOURCES[kind]: status}
 
 
 CONTROLLER = Controller(
@@ -394,5 +380,10 @@ CONTROLLER = Controller(
     extra_rules=(
         {"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["get", "patch"]},
         {"apiGroups": ["", "metrics.k8s.io"], "resources": ["pods"], "verbs": ["list"]},
+        {
+            "apiGroups": ["custom.metrics.k8s.io", "external.metrics.k8s.io"],
+            "resources": ["*"],
+            "verbs": ["get", "list"],
+        },
     ),
 )

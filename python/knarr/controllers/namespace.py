@@ -13,8 +13,8 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.declare import Controller, Meta, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import DEFINITIONS, NAMESPACES, condition, format_time, split
+from knarr.controllers.runtime.declare import ApiService, Controller, Meta, Question, Views, Watch, Writes
+from knarr.controllers.runtime.objects import API_SERVICES, DEFINITIONS, NAMESPACES, condition, format_time, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
@@ -67,7 +67,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             continue
         waiting = [row for row in rows if row.deleted is None]
         fresh += len(waiting)
-        if waiting:
+        if resource in views.catalog.singly_deleted:
+            content += [
+                Write("delete", resource, found.name, row.name, uid=row.uid, group=1, missing_ok=True)
+                for row in waiting
+            ]
+        elif waiting:
             content.append(Write("deletecollection", resource, found.name, group=1))
     empty, errors = _confirm_empty(views, found.name) if not remaining and _complete(views) else (False, "")
     conditions = _conditions(views, found, remaining, errors, now)
@@ -114,10 +119,11 @@ def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
 
 
 def _complete(views: Views) -> bool:
-    """Whether the catalog has all kinds, also those that were defined a moment ago."""
+    """Whether the catalog has all kinds, also those that were defined or registered a moment ago."""
     known = {resource.group_resource for resource in (*views.catalog.entries, *views.catalog.unseen)}
     served = (row.name for row in views[Definition].all() if _established(row))
-    return views.catalog.complete and known.issuperset(served)
+    aggregated = {row.uid for row in views[ApiService].all() if row.service}
+    return views.catalog.complete and aggregated <= views.catalog.api_services and known.issuperset(served)
 
 
 def _established(row: Definition) -> bool:
@@ -206,7 +212,11 @@ def _conditions(
 CONTROLLER = Controller(
     name="namespace",
     account="namespace-controller",
-    watches=(Watch(NAMESPACES, Namespace, (Itself(),)), Watch(DEFINITIONS, Definition)),
+    watches=(
+        Watch(NAMESPACES, Namespace, (Itself(),)),
+        Watch(DEFINITIONS, Definition),
+        Watch(API_SERVICES, ApiService),
+    ),
     writes=(
         Writes(NAMESPACES, ("get", "list", "watch", "delete")),
         Writes(NAMESPACES, ("update",), "finalize", ("spec.finalizers",)),

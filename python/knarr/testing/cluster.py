@@ -101,6 +101,7 @@ class Cluster:
             )
             self._server = server = ApiServer.open(options)
             endings.callback(server.stop)
+            server.controllers_in_process = self._controllers != ()
             server.start(options)
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
@@ -196,6 +197,7 @@ class Cluster:
         pki.ensure_token_key(config.paths.pki)
         for leaf in _LEAVES:
             pki.ensure_leaf(config.paths.pki, leaf, authority, key)
+        pki.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 
     def _begin(self, config: Config) -> None:

@@ -1,6 +1,6 @@
-//! Follows the objects that define custom kinds.
+//! Follows the objects that define custom kinds and aggregated APIs.
 //!
-//! Python compiles them into kinds (`apiserver/definitions.py`) and then says so. A request for a kind that is not served
+//! Python reads them (`apiserver/definitions.py`) and then says so. A request for a kind that is not served
 //! first waits for the definitions that this member has received meanwhile: another master may already serve it.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Sink};
 use tokio::sync::watch;
 
-const PREFIX: &[u8] = b"apiextensions.k8s.io/customresourcedefinitions/";
+const PREFIXES: [&[u8]; 2] = [b"apiextensions.k8s.io/customresourcedefinitions/", crate::aggregator::PREFIX];
 /// How long a request waits. Compiling a large definition takes some 50 ms.
 const WAIT: Duration = Duration::from_secs(2);
 
@@ -52,7 +52,8 @@ impl Definitions {
 
 impl Sink for Definitions {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
-        if space == KeySpace::Cluster && changes.iter().any(|change| change.key.starts_with(PREFIX)) {
+        let defines = |change: &Change| PREFIXES.iter().any(|prefix| change.key.starts_with(prefix));
+        if space == KeySpace::Cluster && changes.iter().any(defines) {
             self.changed.send_replace(revision.0);
         }
     }

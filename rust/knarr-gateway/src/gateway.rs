@@ -13,6 +13,7 @@ use knarr_value::{FieldSelector, Value, stored};
 use tokio::sync::watch;
 
 use crate::access;
+use crate::aggregator::Aggregator;
 use crate::audit::Audit;
 use crate::authn::token::{Signer, Tokens};
 use crate::body::WatchFigures;
@@ -23,6 +24,7 @@ use crate::escalation::EscalationGuard;
 use crate::feed::AuthzFeed;
 use crate::flow::{Flow, FlowLimits};
 use crate::health::Health;
+use crate::leadership::Polls;
 use crate::listen;
 use crate::metrics::{Metrics, head};
 use crate::offload::Offload;
@@ -101,8 +103,10 @@ pub struct Gateway {
     pub statics: Statics,
     pub cold: ColdRoutes,
     pub definitions: Arc<Definitions>,
+    pub aggregator: Arc<Aggregator>,
     pub health: Health,
     pub(crate) flow: Arc<Flow>,
+    pub(crate) polls: Polls,
     pub(crate) unread: Unread,
     pub(crate) clients: Clients,
     pub(crate) offload: Arc<Offload>,
@@ -148,6 +152,8 @@ impl Gateway {
         let authorizer = Arc::new(Authorizer::new(Box::new(Held(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone()).map_err(SetupError::Store)?;
         let flow = Flow::new(config.flow, machinery.store()).map_err(SetupError::Store)?;
+        // Before the definitions, whose readers expect the aggregator to know a change already.
+        let aggregator = Aggregator::start(&**machinery.store()).map_err(SetupError::Store)?;
         let definitions = Definitions::start(&**machinery.store());
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
         let mut keys = vec![config.signer.public_key()];
@@ -159,6 +165,7 @@ impl Gateway {
         Ok(Arc::new(Self {
             clients: Clients::new(config.flow, authorizer.clone()),
             definitions,
+            aggregator,
             machinery,
             authorizer,
             tokens: Tokens::new(config.issuer, config.audiences, keys),
@@ -168,6 +175,7 @@ impl Gateway {
             cold: ColdRoutes::default(),
             health: Health::default(),
             flow: Arc::new(flow),
+            polls: Polls::default(),
             unread: Unread::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
             offload: Arc::new(Offload::new()),
             watches: Arc::default(),

@@ -6,13 +6,14 @@
 //! authorization decisions.
 //!
 //! ```text
-//!  TLS -> authentication -> audit -> authorization -> flow control -> objects | documents | cold routes | health | the node's kubelet
+//!  TLS -> authentication -> audit -> authorization -> flow control -> aggregated APIs | objects | documents | cold routes | health | the node's kubelet
 //! ```
 //! Start reading at [`gateway`], then `serve`. The agent's HTTPS server, [`node_server`], consists of the same parts.
 //! Other hosts reach a working master through the [`forwarder`].
 
 mod access;
 mod account;
+pub mod aggregator;
 mod audit;
 pub mod authn;
 mod body;
@@ -39,6 +40,7 @@ mod negotiate;
 mod node_restriction;
 pub mod node_server;
 mod offload;
+mod outbound;
 pub mod proxy;
 pub mod query;
 mod reply;

@@ -118,7 +118,7 @@ pub async fn serve(
 }
 
 /// Use kernel probes instead of HTTP/2 pings, so that an idle connection needs no timer here.
-fn keep_alive(tcp: &TcpStream) {
+pub(crate) fn keep_alive(tcp: &TcpStream) {
     use std::os::fd::AsRawFd;
     for (level, option, value) in [
         (libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1),

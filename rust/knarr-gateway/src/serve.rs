@@ -3,6 +3,7 @@
 //! ```text
 //!  path and verb -> user (401) -> the client's limits (429) -> impersonated user (403) -> allowed (403)
 //!     -> timeout (504) -> the user's limits and flow control (429)
+//!     -> aggregated API: its server
 //!     -> object of a served kind: machinery      -> pods/log, exec ...: the node
 //!     -> static document                         -> cold route (Python)          -> health, metrics      -> 404
 //! ```
@@ -22,6 +23,7 @@ use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 
 use crate::account::{Account, in_turns};
+use crate::aggregator::Proxied;
 use crate::audit;
 use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
 use crate::body::{ReplyBody, WatchBody};
@@ -347,15 +349,25 @@ impl Gateway {
             // A client that has just created a CRD looks for its kind in discovery.
             self.definitions.caught_up().await;
         }
+        let mut registry = self.machinery.registry();
+        let mut backend = self.aggregator.backend(call.info);
+        // Custom kinds are in groups of their own.
+        let unknown = |found: &ResourcePath<'_>| {
+            found.group.contains('.') && registry.find(&found.group, &found.version, &found.resource).is_none()
+        };
+        if backend.as_ref().map_or_else(|| call.info.resource.as_ref().is_some_and(unknown), |known| !known.available) {
+            // Another master may know better. Without a leader, this member's own state has to do.
+            let _ = self.machinery.barrier().await;
+            self.definitions.caught_up().await;
+            (registry, backend) = (self.machinery.registry(), self.aggregator.backend(call.info));
+        }
+        if let Some(backend) = backend {
+            let (source, client) = (call.peer.map(|peer| peer.address.ip()), call.client.as_ref());
+            let proxied = Proxied { parts: call.parts, info: call.info, user: &call.user, source, client };
+            let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
+            return proxying.await.unwrap_or_else(|status| reply::status(&status));
+        }
         if let Some(found) = &call.info.resource {
-            let mut registry = self.machinery.registry();
-            // Custom kinds are in groups of their own.
-            if found.group.contains('.') && registry.find(&found.group, &found.version, &found.resource).is_none() {
-                // Without a leader, this member's own state has to do.
-                let _ = self.machinery.barrier().await;
-                self.definitions.caught_up().await;
-                registry = self.machinery.registry();
-            }
             if let Some(kind) = registry.find(&found.group, &found.version, &found.resource) {
                 match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                     Route::Object => {

@@ -43,7 +43,7 @@ pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static
     }
 }
 
-fn certified_key(certificate: &[u8], key: &[u8], what: &str) -> Result<CertifiedKey, TlsError> {
+pub(crate) fn certified_key(certificate: &[u8], key: &[u8], what: &str) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(certificate, what)?;
     let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError(format!("{what}: private key: {error}")))?;
     knarr_tls::certified_key(chain, key).map_err(|error| TlsError(format!("{what}: {error}")))
@@ -113,6 +113,19 @@ pub fn unverified() -> Result<Arc<ClientConfig>, TlsError> {
 pub fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
     Ok(Arc::new(client(verifier)?.with_no_client_auth()))
+}
+
+/// Settings for connections to aggregated API servers. ca: as for [`trusting`]; None accepts any certificate.
+pub(crate) fn front_proxy(ca: Option<&[u8]>, ours: Option<Arc<CertifiedKey>>) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = client(match ca {
+        None => ServerVerifier::insecure(),
+        Some([]) => ServerVerifier::system(),
+        Some(ca) => verifier(ca, "caBundle")?,
+    })?;
+    Ok(Arc::new(match ours {
+        Some(ours) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(ours))),
+        None => builder.with_no_client_auth(),
+    }))
 }
 
 fn client(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {

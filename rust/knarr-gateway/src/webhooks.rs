@@ -8,21 +8,16 @@ use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use knarr_admission::{Place, Target};
 use knarr_base::BoxFuture;
 use knarr_machinery::{Machinery, Webhooks};
 use knarr_value::quote;
 use parking_lot::Mutex;
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
-use tokio_rustls::TlsConnector;
 
 use crate::proxy::locate::{self, Address};
-use crate::tls;
+use crate::{outbound, tls};
 
 /// How long an unused connection is kept; Go's client keeps them for 90 s, and its server for no limited time.
 const IDLE: Duration = Duration::from_secs(60);
@@ -125,7 +120,8 @@ impl Shared {
                 return self.finish(target, sender, response).await;
             }
         }
-        let mut sender = connect(target, &way).await?;
+        let config = tls::trusting(&target.ca).map_err(|error| error.to_string())?;
+        let mut sender = outbound::connect(&way.address, &way.name, config).await?;
         let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
         self.finish(target, sender, response).await
     }
@@ -170,22 +166,6 @@ impl Shared {
             }
         }
     }
-}
-
-async fn connect(target: &Target, way: &Way) -> Result<Sender, String> {
-    let to = &way.address;
-    let tcp = TcpStream::connect((to.host.as_str(), to.port)).await.map_err(|error| match error.kind() {
-        std::io::ErrorKind::ConnectionRefused => format!("dial tcp {to}: connect: connection refused"),
-        _ => format!("dial tcp {to}: connect: {error}"),
-    })?;
-    // Ignore errors: without TCP_NODELAY the connection is only slower.
-    let _ = tcp.set_nodelay(true);
-    let config: Arc<ClientConfig> = tls::trusting(&target.ca).map_err(|error| error.to_string())?;
-    let name = ServerName::try_from(way.name.clone()).map_err(|error| error.to_string())?;
-    let stream = TlsConnector::from(config).connect(name, tcp).await.map_err(|error| tls::explain(&error))?;
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    tokio::spawn(connection); // its error also appears in the running request
-    Ok(sender)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 
 // generated: one line for each file and folder
 mod admission_policy;
+mod api_service;
 mod autoscaler;
 mod certificate;
 mod claim;
@@ -49,6 +50,7 @@ mod workload;
 
 const FILES: &[&Natives] = &[
     &admission_policy::NATIVES,
+    &api_service::NATIVES,
     &autoscaler::NATIVES,
     &certificate::NATIVES,
     &claim::NATIVES,

@@ -416,7 +416,12 @@ impl Gateway {
         Ok(py.detach(|| runtime.block_on(news)))
     }
 
-    /// The revision of the last changed CustomResourceDefinition since the start. Returns as soon as it differs from
+    /// Whether controllers follow the leadership of this server.
+    fn has_controllers(&self) -> bool {
+        self.core.has_controllers()
+    }
+
+    /// The revision of the last changed CRD or APIService since the start. Returns as soon as it differs from
     /// `known`, and in any case after `seconds` or a `stop`.
     fn defined(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
         let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
@@ -546,7 +551,6 @@ impl Gateway {
 
 impl Gateway {
     /// For other parts of the core that send requests within the process.
-    #[allow(dead_code)] // The scheduler's driver is attached later.
     pub(crate) fn core(&self) -> &Arc<Core> {
         &self.core
     }

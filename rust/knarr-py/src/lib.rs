@@ -5,6 +5,7 @@ use mimalloc::MiMalloc;
 use pyo3::prelude::*;
 
 mod admission;
+mod aggregator;
 mod client;
 mod clock;
 mod codec;
@@ -40,6 +41,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("__version__", env!("CARGO_PKG_VERSION"))?;
     admission::register(m)?;
+    aggregator::register(m)?;
     client::register(m)?;
     clock::register(m)?;
     codec::register(m)?;

@@ -25,6 +25,7 @@ STORED = {
         "ValidatingWebhookConfiguration"
     ),
     "apiextensions.k8s.io": "CustomResourceDefinition",
+    "apiregistration.k8s.io": "APIService",
     "autoscaling": "HorizontalPodAutoscaler HorizontalPodAutoscaler",  # two versions
     "batch": "CronJob Job",
     "apps": "ControllerRevision DaemonSet Deployment ReplicaSet StatefulSet",
@@ -68,7 +69,7 @@ def test_every_kind_of_the_frame_is_declared() -> None:
 
 def test_reviews_are_created_only_and_figures_are_read_only() -> None:
     verbs = {kind.kind: kind.verbs for kind in all_kinds() if kind.virtual}
-    figures = {name: verbs.pop(name) for name in ("NodeMetrics", "PodMetrics")}
+    figures = {name: verbs.pop(name) for name in ("ComponentStatus", "NodeMetrics", "PodMetrics")}
     assert set(figures.values()) == {("get", "list")}
     assert "SelfSubjectAccessReview" in verbs
     assert set(verbs.values()) == {("create",)}

@@ -69,3 +69,18 @@ def test_the_server_starts_although_a_webhook_blocks_a_bootstrap_object(tmp_path
     with Cluster(tmp_path, controllers=()) as cluster:
         cluster.client.delete(configuration)
         cluster.client.wait(target, "create", namespace=namespace, timeout=DEADLINE_SECONDS)
+
+
+def test_the_front_proxy_is_added_to_the_config_map_of_an_earlier_release() -> None:
+    local = Mock()
+    local.get.return_value = {"data": {"client-ca-file": "ours\n", "requestheader-allowed-names": '["theirs"]'}}
+    publish_client_ca(local, "ours\n", "proxy\n")
+    assert local.update.call_args.args[0]["data"] == {
+        "client-ca-file": "ours\n",
+        "requestheader-client-ca-file": "proxy\n",
+        "requestheader-allowed-names": '["theirs","front-proxy-client"]',
+        "requestheader-username-headers": '["X-Remote-User"]',
+        "requestheader-uid-headers": '["X-Remote-Uid"]',
+        "requestheader-group-headers": '["X-Remote-Group"]',
+        "requestheader-extra-headers-prefix": '["X-Remote-Extra-"]',
+    }

@@ -64,7 +64,7 @@ def open_store() -> Iterator[Callable[..., _core.Store]]:
 
 
 def test_the_derivation_of_the_key_never_changes() -> None:
-    derived = pki.raft_authority_key(ec.derive_private_key(1234567890, ec.SECP256R1()))
+    derived = pki.derived_key(ec.derive_private_key(1234567890, ec.SECP256R1()), pki.RAFT_KEY_LABEL)
     expected = 0xA419F47416F801A74AC8077360AAB1EBF4CF41358BFCDCA31B598837BDE83EB8
     assert derived.private_numbers().private_value == expected
 
@@ -77,6 +77,14 @@ def test_masters_of_one_cluster_have_the_same_raft_ca(founder: Config, tmp_path:
     for other in (founder.paths.pki / "ca.crt", stranger.paths.pki / "raft-ca.crt"):
         assert pki.read_certificate(other).public_key() != authority.public_key()
     assert not (founder.paths.pki / "raft-ca.key").exists()
+
+
+def test_masters_of_one_cluster_have_the_same_front_proxy_ca(founder: Config) -> None:
+    authority = pki.read_certificate(founder.paths.pki / "front-proxy-ca.crt")
+    second = upgraded(founder, "second").paths.pki
+    pki.read_certificate(second / "front-proxy-client.crt").verify_directly_issued_by(authority)
+    for other in ("ca.crt", "raft-ca.crt"):
+        assert pki.read_certificate(second / other).public_key() != authority.public_key()
 
 
 def test_a_new_cluster_has_no_legacy_certificate(founder: Config) -> None:

@@ -40,7 +40,7 @@ class Target:
             return {"items": [self.metrics(n) for n in range(self.replicas)] if self.cpu else []}
         if path == "/apis/example.com/v1":
             return {"resources": [{"name": "things", "kind": "Thing"}]}
-        return NotFound(404, "NotFound", f"{path} is not there")
+        return NotFound(404, "NotFound", "404 page not found" if "metrics.k8s.io" in path else f"{path} is not there")
 
     def pod(self, n: int) -> Object:
         ready = {"type": "Ready", "status": str(n >= self.unready), "lastTransitionTime": OLD}
@@ -296,3 +296,84 @@ def test_a_scale_that_is_refused() -> None:
 
 def test_the_window_of_a_metric_is_a_go_duration() -> None:
     assert [_duration(text).total_seconds() for text in ("500ms", "1m0.5s", "")] == [0.5, 60.5, 0]
+
+
+CUSTOM = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/n"
+EXTERNAL = "/apis/external.metrics.k8s.io/v1beta1/namespaces/n"
+RATE = {"name": "rate", "selector": {"matchLabels": {"verb": "GET"}}}
+THING = {"metric": {"name": "rate"}, "describedObject": {"apiVersion": "example.com/v1", "kind": "Thing", "name": "t"}}
+
+
+class Adapted(Target):
+    """With an adapter that has these values at one path, for the pods p0, p1 ..."""
+
+    def __init__(self, replicas: int, path: str, values: list[str]) -> None:
+        super().__init__(replicas)
+        self.path, self.values = path, values
+
+    def get(self, path: str) -> Object | ApiError:
+        if path == "/apis/custom.metrics.k8s.io":
+            return {"versions": [{"version": "v9"}, {"version": "v1beta1"}]}
+        if unquote(path) != self.path:
+            return super().get(path)
+        return {"items": [{"describedObject": {"name": f"p{n}"}, "value": each} for n, each in enumerate(self.values)]}
+
+
+def average(value: str) -> Object:
+    return {"target": {"type": "AverageValue", "averageValue": value}}
+
+
+def total(value: str) -> Object:
+    return {"target": {"type": "Value", "value": value}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "source", "path", "values", "replicas", "current"),
+    [
+        (
+            "Pods",
+            {"metric": RATE} | average("10"),
+            f"{CUSTOM}/pods/*/rate?labelSelector=app=web&metricLabelSelector=verb=GET",
+            ["10", "20"],
+            3,
+            {"averageValue": "15"},
+        ),
+        ("Object", THING | total("1k"), f"{CUSTOM}/things.example.com/t/rate", ["2k"], 4, {"value": "2k"}),
+        ("Object", THING | total("1k"), f"{CUSTOM}/things.example.com/t/rate", ["1050"], 2, {"value": "1050"}),
+        ("Object", THING | average("10"), f"{CUSTOM}/things.example.com/t/rate", ["25"], 3, {"averageValue": "12500m"}),
+        (
+            "Object",
+            THING | total("1") | {"describedObject": {"kind": "Namespace", "name": "other"}},
+            f"{CUSTOM}/metrics/rate",
+            ["1500m"],
+            3,
+            {"value": "1500m"},
+        ),
+        (
+            "External",
+            {"metric": RATE} | total("3"),
+            f"{EXTERNAL}/rate?labelSelector=verb=GET",
+            ["2", "4"],
+            4,
+            {"value": "6"},
+        ),
+        ("External", {"metric": {"name": "q"}} | average("2"), f"{EXTERNAL}/q", ["2", "4"], 3, {"averageValue": "3"}),
+    ],
+)
+def test_custom_and_external_metrics_set_the_replicas(
+    kind: str, source: Object, path: str, values: list[str], replicas: int, current: Object
+) -> None:
+    w, target = made({"metrics": [{"type": kind, kind.lower(): source}]}), Adapted(2, path, values)
+    look(w, target)
+    assert target.replicas == replicas
+    status = {key: value for key, value in source.items() if key != "target"} | {"current": current}
+    assert w.of(AUTOSCALERS)[0]["status"]["currentMetrics"] == [{"type": kind, kind.lower(): status}]
+
+
+@pytest.mark.parametrize(("values", "why"), [([], "no metrics returned"), (["many"], "malformed response")])
+def test_an_unusable_response_of_an_adapter_changes_nothing(values: list[str], why: str) -> None:
+    metric = {"type": "External", "external": {"metric": {"name": "q"}} | average("2")}
+    w, target = made({"metrics": [metric]}), Adapted(2, f"{EXTERNAL}/q", values)
+    look(w, target)
+    assert target.replicas == 2
+    assert why in condition(w, "ScalingActive")[2]

@@ -1,5 +1,5 @@
 """The initial objects of a cluster: namespaces, priority classes, roles and bindings, the range of Services, the
-Service default/kubernetes with its endpoints, and the ConfigMap with the CA of clients.
+Service default/kubernetes with its endpoints, and the ConfigMap with the CAs of clients and of the front proxy.
 
 Whenever a master becomes the leader, it creates those that are missing. It also restores removed rules of roles and
 removed subjects of bindings, unless the annotation rbac.authorization.kubernetes.io/autoupdate is "false". Source:

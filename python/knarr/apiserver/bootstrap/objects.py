@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
@@ -16,6 +17,14 @@ from knarr.errors import AlreadyExists
 
 Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
+# How the gateway names the user to aggregated API servers, and the common name in its certificate.
+REQUEST_HEADERS = {
+    "requestheader-username-headers": "X-Remote-User",
+    "requestheader-uid-headers": "X-Remote-Uid",
+    "requestheader-group-headers": "X-Remote-Group",
+    "requestheader-extra-headers-prefix": "X-Remote-Extra-",
+    "requestheader-allowed-names": "front-proxy-client",
+}
 
 
 def _ensure_at(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
@@ -181,14 +190,29 @@ def publish(local: Local, masters: list[str], port: int) -> None:
     put(local, slice_, ("endpoints", "ports"))
 
 
-def publish_client_ca(local: Local, authority: str) -> None:
-    """Tell servers that are built on k8s.io/apiserver, such as a second scheduler, whose client certificates to accept.
-    What others have added to the ConfigMap stays."""
+def publish_client_ca(local: Local, authority: str, front_proxy_authority: str = "") -> None:
+    """Tell servers that are built on k8s.io/apiserver whose client certificates to accept, and whose headers about the
+    user. What others have added to the ConfigMap stays."""
     metadata = {"name": "extension-apiserver-authentication", "namespace": "kube-system"}
     desired = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
-    data = (local.get(desired) or {}).get("data") or {}
-    if authority not in (bundle := data.get("client-ca-file", "")):
-        put(local, desired | {"data": data | {"client-ca-file": authority + bundle}}, ("data",))
+    data = dict((local.get(desired) or {}).get("data") or {})
+    for key, certificate in (("client-ca-file", authority), ("requestheader-client-ca-file", front_proxy_authority)):
+        if certificate not in data.get(key, ""):
+            data[key] = certificate + data.get(key, "")
+    for key, value in REQUEST_HEADERS.items() if front_proxy_authority else ():
+        values = _json_list(data.get(key, "[]"))
+        if value not in values:
+            data[key] = json.dumps([*values, value], separators=(",", ":"))
+    put(local, desired | {"data": data}, ("data",))
+
+
+def _json_list(text: str) -> list[Any]:
+    """Empty for anything else, which no server could read either."""
+    try:
+        value = json.loads(text)
+    except ValueError:
+        return []
+    return value if isinstance(value, list) else []
 
 
 def dns_service(address: str) -> Object:

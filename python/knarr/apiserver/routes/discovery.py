@@ -1,6 +1,6 @@
 """`/`, `/api`, `/apis` and the documents below them: discovery.
 
-The documents are built once, and again when the declared kinds change. In between they are returned as bytes. The
+The documents are built once, and again when the kinds or APIServices change. In between they are returned as bytes. The
 path of a group or version without kinds returns NotFound, like any other unknown path.
 """
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from knarr.apiserver.server import ApiServer
 
-    Make = Callable[[], discovery.Json | None]
+    Make = Callable[[discovery.Registered], discovery.Json | None]
 
 _cache: dict[tuple[int, object, str, str], tuple[bytes, str]] = {}
 # The cached documents: two forms and two versions of a few paths. The cache is cleared when the kinds change.
@@ -25,10 +25,11 @@ DOCUMENTS_MAX = 256
 
 
 def _answer(server: ApiServer, request: Request, form: str, make: Make) -> Response:
-    key = (id(server), server.generation, request.path, form)
+    snapshot = server.aggregator.snapshot
+    key = (id(server), (server.generation, snapshot.generation), request.path, form)
     known = _cache.get(key)
     if known is None:
-        document = make()
+        document = make(snapshot.registered)
         if document is None:
             raise StatusError("404 page not found", code=404, reason="NotFound")
         body = discovery.encode(document)
@@ -51,7 +52,7 @@ def _answer(server: ApiServer, request: Request, form: str, make: Make) -> Respo
 def api(server: ApiServer, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
-        return _answer(server, request, form, lambda: discovery.aggregated(server.kinds, True, form))
+        return _answer(server, request, form, lambda _: discovery.aggregated(server.kinds, True, form))
     # The address that the client used, because no other is known to work for it.
     return Response(
         200, discovery.encode(discovery.api_versions(request.headers.get("host", ""))), headers={"vary": "Accept"}
@@ -61,25 +62,26 @@ def api(server: ApiServer, request: Request) -> Response:
 def apis(server: ApiServer, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
-        return _answer(server, request, form, lambda: discovery.aggregated(server.kinds, False, form))
-    return _answer(server, request, "", lambda: discovery.api_group_list(server.kinds))
+        return _answer(server, request, form, lambda more: discovery.aggregated(server.kinds, False, form, more))
+    return _answer(server, request, "", lambda more: discovery.api_group_list(server.kinds, more))
 
 
 def root(server: ApiServer, request: Request) -> Response:
-    return _answer(server, request, "", lambda: discovery.paths(server.kinds))
+    return _answer(server, request, "", lambda more: discovery.paths(server.kinds, more))
 
 
 def core(server: ApiServer, request: Request) -> Response:
-    return _answer(server, request, "", lambda: discovery.api_resource_list(server.kinds, "", "v1"))
+    return _answer(server, request, "", lambda _: discovery.api_resource_list(server.kinds, "", "v1"))
 
 
 def group(server: ApiServer, request: Request) -> Response:
-    return _answer(server, request, "", lambda: discovery.api_group(server.kinds, request.params["group"]))
+    name = request.params["group"]
+    return _answer(server, request, "", lambda more: discovery.api_group(server.kinds, name, more))
 
 
 def version(server: ApiServer, request: Request) -> Response:
     of = request.params["group"], request.params["version"]
-    return _answer(server, request, "", lambda: discovery.api_resource_list(server.kinds, *of))
+    return _answer(server, request, "", lambda _: discovery.api_resource_list(server.kinds, *of))
 
 
 ROUTES = [

@@ -1,11 +1,14 @@
-"""metrics.k8s.io: current resource usage for `kubectl top` and autoscalers, in the same format as metrics-server."""
+"""metrics.k8s.io: current resource usage for `kubectl top` and autoscalers, in the same format as metrics-server.
+
+The gateway does not call these routes while an APIService assigns the group to another server.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.http import Object, Request, Response, Route, answer, wants_table
 from knarr.apiserver.usage import Figures, Use, hollow, is_hollow
 from knarr.codec import Quantity
 from knarr.errors import StatusError
@@ -122,20 +125,15 @@ def _shown(of: Object, seconds: float) -> Object:
 def _one(request: Request, kind: str, plural: str, name: str, found: Object | None) -> Response:
     if found is None:
         raise StatusError.not_found(GROUP, plural, name)
-    if _wants_table(request):
+    if wants_table(request):
         return answer(request, _table([found]))
     return answer(request, {"kind": kind, "apiVersion": VERSION} | found, protobuf=False)
 
 
 def _list(request: Request, kind: str, items: list[Object]) -> Response:
-    if _wants_table(request):
+    if wants_table(request):
         return answer(request, _table(items))
     return answer(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}, "items": items}, protobuf=False)
-
-
-def _wants_table(request: Request) -> bool:
-    first = request.headers.get("accept", "").split(",")[0]
-    return "as=Table" in first
 
 
 def _table(items: list[Object]) -> Object:

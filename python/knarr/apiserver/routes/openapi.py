@@ -1,5 +1,5 @@
 """`/openapi/v2` and `/openapi/v3`: the documents of knarr.apiserver.openapi. They are built at the first request
-after the kinds have changed.
+after the kinds or the aggregated APIs have changed.
 
 In the v3 index, the URL of each group version contains the hash of its contents, so the response can be cached
 forever. Without a hash, the response must not be cached. With an old hash, the client is redirected to the current
@@ -35,10 +35,13 @@ _making = threading.Lock()
 
 def documents(server: ApiServer) -> openapi.Documents:
     known = _made.get(id(server))
-    if known is None or known[0] != server.generation:
+    remote = server.aggregator.snapshot.openapi
+    state = server.generation, remote
+    if known is None or known[0] != state:
         before = None if known is None else known[1]
-        kinds = functools.partial(schema_of, server)
-        known = server.generation, openapi.Documents(server.kinds, schema_of=kinds, before=before)
+        kinds = [kind for kind in server.kinds if (kind["group"], kind["version"]) not in remote]
+        schemas = functools.partial(schema_of, server)
+        known = state, openapi.Documents(kinds, schema_of=schemas, before=before, remote=remote)
         _made[id(server)] = known
     return known[1]
 

@@ -120,7 +120,8 @@ def member(config: Config) -> dict[str, Any]:
 
 def written(config: Config) -> list[int]:
     """When the certificates in use were written."""
-    return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in ("apiserver", "kubelet-client")]
+    names = "apiserver", "kubelet-client", "front-proxy-client"
+    return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in names]
 
 
 def reloaded(server: ApiServer, options: Options) -> bool:

@@ -24,7 +24,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar, cast, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, Protocol, TypeVar, cast, get_type_hints
 
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.wakes import (
@@ -136,6 +136,17 @@ META_PATHS: tuple[str, ...] = ("metadata.ownerReferences", "metadata.finalizers"
 _PATHS: dict[type[Any], tuple[str, ...]] = {Meta: META_PATHS}
 
 
+class ApiService(NamedTuple):
+    """An APIService, as the catalog needs it. service: None if the API server itself serves the group version."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    service: Annotated[dict[str, Any] | None, "spec.service"]
+    conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
+
+
 class Question(NamedTuple):
     """A request that changes nothing. With a body, in JSON, it is a POST of an object that is not stored, such as a
     TokenRequest."""
@@ -203,7 +214,8 @@ class Catalog:
     """Every resource of the server that can be listed and deleted. entries: those with a view of their metadata.
     unseen: those without (events). complete: whether discovery succeeded for all groups; failures: its errors for the
     others. unlisted: the errors for resources that may have dependents, but no view yet. former: the last views of
-    resources that have left, by group and kind."""
+    resources that have left, by group and kind. singly_deleted: entries without the verb deletecollection.
+    api_services: the uids of the APIServices that named a Service when the last discovery began."""
 
     entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)
     unseen: list[Resource] = field(default_factory=list)
@@ -211,6 +223,8 @@ class Catalog:
     failures: list[str] = field(default_factory=list)
     unlisted: list[str] = field(default_factory=list)
     former: dict[tuple[str, str], tuple[Resource, Lens[Meta]]] = field(default_factory=dict)
+    singly_deleted: frozenset[Resource] = frozenset()
+    api_services: frozenset[str] = frozenset()
 
     def of_kind(self, api_version: str, kind: str) -> tuple[Resource, Lens[Meta]] | None:
         """The resource that an owner reference names. The version may be another one of the same group."""

@@ -18,8 +18,8 @@ from knarr.client.errors import ApiError
 from knarr.client.follow import Follower
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
-from knarr.controllers.runtime.declare import META_PATHS, Catalog, Lens, Meta
-from knarr.controllers.runtime.objects import DEFINITIONS
+from knarr.controllers.runtime.declare import META_PATHS, ApiService, Catalog, Lens, Meta, paths_of
+from knarr.controllers.runtime.objects import API_SERVICES, DEFINITIONS
 from knarr.controllers.runtime.plan import Event, reference
 
 _log = logging.getLogger(__name__)
@@ -104,20 +104,19 @@ class CatalogSources:
         self._changed = asyncio.Event()
 
     async def run(self) -> None:
-        definitions = self._shared.get(DEFINITIONS)
-        if definitions is None:
-            return await self._discover()
-        # A custom kind is served when a condition of its definition says so.
-        subscription = definitions.view.subscribe("itself", ["status.conditions"])
-        definitions.read(subscription, lambda keys: self._changed.set())
-        try:
+        with contextlib.ExitStack() as subscriptions:
+            # A custom kind or an aggregated API is served when a condition says so.
+            for resource, fields in ((DEFINITIONS, ["status.conditions"]), (API_SERVICES, paths_of(ApiService))):
+                if source := self._shared.get(resource):
+                    subscription = source.view.subscribe("itself", fields)
+                    source.read(subscription, lambda keys: self._changed.set())
+                    subscriptions.callback(source.leave, subscription)
             await self._discover()
-        finally:
-            definitions.leave(subscription)
 
     async def _discover(self) -> None:
         while True:
             self._changed.clear()
+            api_services = self._api_services()
             try:
                 served, failures = await discover(self._client)
             except ApiError as error:
@@ -131,6 +130,10 @@ class CatalogSources:
             stale = {failure.partition(":")[0] for failure in failures}
             kept = {resource: _FOLLOWED_VERBS for resource in self.catalog.entries if resource.api_version in stale}
             unlisted = await self._follow(list((resources | kept).items()))
+            self.catalog.api_services = api_services
+            self.catalog.singly_deleted = frozenset(
+                resource for resource, verbs in resources.items() if "deletecollection" not in verbs
+            )
             self.catalog.unlisted = list(unlisted.values())
             failures = [*failures, *unlisted.values()]
             self.catalog.failures = failures
@@ -140,6 +143,11 @@ class CatalogSources:
                 await self._report(resource, message)
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self._changed.wait(), _RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD)
+
+    def _api_services(self) -> frozenset[str]:
+        source = self._shared.get(API_SERVICES)
+        rows = source.view.lens(ApiService, paths_of(ApiService)).all() if source else ()
+        return frozenset(row.uid for row in rows if row.service)
 
     async def _report(self, resource: Resource, message: str) -> None:
         definitions = self._shared.get(DEFINITIONS)

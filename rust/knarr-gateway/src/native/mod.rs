@@ -68,11 +68,21 @@ async fn answered(
     form: Form,
     answer: Answer,
 ) -> Result<(&'static str, Vec<u8>), Status> {
+    reject_table(request)?;
     is_dry_run(request)?;
     let mut object = form.decode(gateway, request)?;
     gateway.review_posted(request, &mut object).await?;
     answer(gateway, request, &mut object)?;
     form.encode(gateway, request, &object)
+}
+
+/// These objects have no columns. Errors: 406 if the client accepts nothing but a Table.
+fn reject_table(request: &ColdRequest) -> Result<(), Status> {
+    let is_table = |clause: &str| clause.split(';').any(|parameter| parameter.trim() == "as=Table");
+    if header(request, "accept").split(',').all(is_table) {
+        return Err(Status::not_acceptable(&[JSON, YAML, PROTOBUF].join(", ")));
+    }
+    Ok(())
 }
 
 /// Errors: 422 for an unknown value, because its sender does not expect the request to take effect.

@@ -30,12 +30,17 @@ pub fn turn() -> usize {
     TURN.fetch_add(1, Ordering::Relaxed)
 }
 
-/// An address of a Service for a call of a webhook. Administrators choose these, so it may be any address.
+/// An address of a Service for a webhook or an aggregated API. Administrators choose these, so it may be any address.
 pub fn service(machinery: &Machinery, namespace: &str, name: &str, port: u16) -> Result<Address, String> {
     let service = machinery.read("", "services", namespace, name);
     let service = service.ok_or_else(|| format!("service {name:?} not found"))?;
     if service.str_at(&["spec", "type"]) == "ExternalName" {
         return Ok(Address { host: service.str_at(&["spec", "externalName"]).to_owned(), port });
+    }
+    if machinery.read("", "endpoints", namespace, name).is_none() {
+        let found = slice_addresses(machinery, &service, port);
+        let chosen = found.get(turn() % found.len().max(1)).cloned();
+        return chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"));
     }
     let port = port.to_string();
     let found = backends(machinery, namespace, name, (name, &port));
@@ -43,6 +48,32 @@ pub fn service(machinery: &Machinery, namespace: &str, name: &str, port: u16) ->
     let chosen = found.get(turn() % found.len().max(1));
     let (address, port) = chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"))?;
     Ok(Address { host: address.str_at(&["ip"]).to_owned(), port: *port })
+}
+
+/// The ready addresses of a Service whose owner writes EndpointSlices instead of Endpoints.
+fn slice_addresses(machinery: &Machinery, service: &Value, port: u16) -> Vec<Address> {
+    fn list<'v>(value: &'v Value, path: &[&str]) -> &'v [Value] {
+        value.path(path).and_then(Value::as_list).unwrap_or_default()
+    }
+    let number = |port: &Value| u16::try_from(port.get("port")?.as_i64()?).ok();
+    let Some(port) = list(service, &["spec", "ports"]).iter().find(|known| number(known) == Some(port)) else {
+        return Vec::new();
+    };
+    let (namespace, name) = (service.str_at(&["metadata", "namespace"]), service.str_at(&["metadata", "name"]));
+    let slices = machinery.read_all("discovery.k8s.io", "endpointslices", namespace).unwrap_or_default();
+    let mut found = Vec::new();
+    for slice in
+        slices.iter().filter(|slice| slice.str_at(&["metadata", "labels", "kubernetes.io/service-name"]) == name)
+    {
+        let target = list(slice, &["ports"]).iter().find(|known| known.str_at(&["name"]) == port.str_at(&["name"]));
+        let Some(port) = target.and_then(number) else { continue };
+        let is_ready =
+            |endpoint: &&Value| endpoint.path(&["conditions", "ready"]).and_then(Value::as_bool) != Some(false);
+        let hosts = list(slice, &["endpoints"]).iter().filter(is_ready);
+        let hosts = hosts.filter_map(|endpoint| list(endpoint, &["addresses"]).first()?.as_str());
+        found.extend(hosts.map(|host| Address { host: host.to_owned(), port }));
+    }
+    found
 }
 
 /// The ready addresses behind a port of a Service.

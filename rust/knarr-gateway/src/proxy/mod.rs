@@ -23,7 +23,7 @@ pub(crate) mod kubelet;
 mod links;
 pub(crate) mod locate;
 mod logs;
-mod raw;
+pub(crate) mod raw;
 mod tunnel;
 
 use http::request::Parts;

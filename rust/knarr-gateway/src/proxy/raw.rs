@@ -67,6 +67,15 @@ pub async fn forward(
     let request = request.header(HOST, &backend.host).body(body.forward());
     let request = request.map_err(|error| failure(400, format!("error proxying: {error}")))?;
     let response = exchange(backend.address, backend.tls.clone(), request).await.map_err(backend.unreachable)?;
+    relay(response, wanted, client).await
+}
+
+/// A backend's response as ours. wanted: the protocol to which the client asked to upgrade.
+pub async fn relay(
+    response: http::Response<hyper::body::Incoming>,
+    wanted: Option<&str>,
+    client: Option<OnUpgrade>,
+) -> Result<Reply, Status> {
     let (answered, body) = (response.headers().clone(), response.status());
     let mut answer = match (body, client) {
         (http::StatusCode::SWITCHING_PROTOCOLS, Some(client)) => {
@@ -93,7 +102,7 @@ fn copy_response_headers(from: &HeaderMap, to: &mut Reply) {
 }
 
 /// The headers that a proxy passes on. `Connection` may name more that it must not.
-fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
+pub fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
     let named: BTreeSet<String> = upgrade::texts(headers, CONNECTION).map(str::to_ascii_lowercase).collect();
     headers.iter().filter(move |(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))
 }

@@ -135,7 +135,7 @@ pub(crate) fn decode(
             .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error));
     }
     let parsed = parse_text(body, encoding, &compiled.kind)?;
-    let strict: Vec<String> = parsed.strict_errors().collect();
+    let mut strict: Vec<String> = parsed.strict_errors().collect();
     if compiled.custom.is_some() {
         check_custom_kind(expected, &parsed.value, body)?;
     } else {
@@ -144,28 +144,32 @@ pub(crate) fn decode(
     let decoded = compiled
         .decode(parsed.value)
         .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error))?;
-    let warnings = strictness(compiled, strict, decoded.unknown, validation)?;
+    let mixed = !strict.is_empty() && !decoded.unknown.is_empty();
+    strict.extend(decoded.unknown);
+    // Kubernetes finds the duplicates of YAML and of custom objects in a pass of their own, before the unknown fields.
+    if mixed && encoding == Encoding::Json && compiled.custom.is_none() && validation != FieldValidation::Ignore {
+        super::strict_order::sort(body, &mut strict);
+    }
+    let warnings = strictness(compiled, strict, validation)?;
     Ok(Object { value: decoded.value, warnings })
 }
 
 /// How to handle unknown and duplicate fields: ignore them, return a warning for each, or refuse the request.
 pub(crate) fn strictness(
     compiled: &CompiledKind,
-    mut duplicates: Vec<String>,
-    unknown: Vec<String>,
+    errors: Vec<String>,
     validation: FieldValidation,
 ) -> Result<Vec<String>, Status> {
-    duplicates.extend(unknown);
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
-        FieldValidation::Warn => Ok(duplicates),
-        FieldValidation::Strict if duplicates.is_empty() => Ok(duplicates),
+        FieldValidation::Warn => Ok(errors),
+        FieldValidation::Strict if errors.is_empty() => Ok(errors),
         FieldValidation::Strict => {
             let kind = &compiled.kind;
             let version = quote(&compiled.version);
             Err(Status::bad_request(format!(
                 "{kind} in version {version} cannot be handled as a {kind}: strict decoding error: {}",
-                duplicates.join(", ")
+                errors.join(", ")
             )))
         }
     }

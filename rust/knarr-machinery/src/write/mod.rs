@@ -7,4 +7,5 @@ pub(crate) mod commit;
 pub(crate) mod count;
 pub(crate) mod meta;
 pub(crate) mod patch;
+mod strict_order;
 pub(crate) mod webhooks;

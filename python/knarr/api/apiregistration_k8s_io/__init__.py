@@ -1,0 +1,1 @@
+"""Built-in kinds of the group apiregistration.k8s.io."""

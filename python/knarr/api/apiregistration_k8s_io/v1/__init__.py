@@ -1,0 +1,1 @@
+"""Built-in kinds of apiregistration.k8s.io/v1."""

@@ -1,0 +1,5 @@
+"""ComponentStatus: the health of a master's parts. Never stored (apiserver/routes/component_status.py)."""
+
+from knarr.declare import Kind
+
+KIND = Kind(group="", version="v1", kind="ComponentStatus", columns=(), virtual=True)

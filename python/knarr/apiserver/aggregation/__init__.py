@@ -1,0 +1,8 @@
+"""API aggregation: group versions that other servers serve (docs/aggregation.md).
+
+The gateway proxies their requests (`rust/knarr-gateway/src/aggregator`). Start reading at `aggregator.py`.
+"""
+
+from knarr.apiserver.aggregation.aggregator import Aggregator
+
+__all__ = ["Aggregator"]

@@ -1,0 +1,123 @@
+"""Follows the APIServices in the store. Each one that names a Service gets a monitor, and the leader keeps the local
+ones in step with the served kinds."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from knarr import _core
+from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
+from knarr.apiserver.aggregation.documents import OpenApi, Published
+from knarr.apiserver.aggregation.monitor import Monitor
+from knarr.apiserver.aggregation.registration import Registration
+from knarr.apiserver.discovery import GroupVersion, Priority, Registered
+from knarr.apiserver.http import Object
+from knarr.errors import NotFound
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+
+@dataclass(frozen=True, slots=True)
+class Snapshot:
+    """What APIServices add to discovery and OpenAPI. remote: None while a server is unavailable."""
+
+    generation: int = 0
+    priorities: Mapping[GroupVersion, Priority] = field(default_factory=dict)
+    remote: Mapping[GroupVersion, Published | None] = field(default_factory=dict)
+
+    @property
+    def registered(self) -> Registered:
+        resources = {version: None if each is None else each.resources for version, each in self.remote.items()}
+        return Registered(self.priorities, resources)
+
+    @property
+    def openapi(self) -> dict[GroupVersion, OpenApi]:
+        return {version: OpenApi() if each is None else each.openapi for version, each in self.remote.items()}
+
+
+class Aggregator:
+    """The APIServices of a server. `snapshot` is replaced when they, or the documents of their servers, change."""
+
+    def __init__(self, server: ApiServer) -> None:
+        self.snapshot = Snapshot()
+        self._server = server
+        self._core = _core.Aggregator(server.gateway)
+        self._registration = Registration(server)
+        self._api_services: dict[str, Object] = {}
+        self._monitors: dict[str, Monitor] = {}
+        self._stopping: list[Monitor] = []
+        self._lock = threading.Lock()
+
+    def load_certificate(self, pki: Path) -> None:
+        """Show the front proxy's certificate to aggregated servers, if there is one. Raises OSError, ValueError."""
+        if (pki / "front-proxy-client.crt").exists():
+            self._core.set_certificate(*((pki / f"front-proxy-client.{end}").read_bytes() for end in ("crt", "key")))
+
+    def start(self) -> None:
+        """Call this after the first `look`."""
+        self._registration.start()
+
+    def stop(self) -> None:
+        """Call this after the last `look`."""
+        self._core.stop()
+        self._registration.stop()
+        monitors = [*self._monitors.values(), *self._stopping]
+        for monitor in monitors:
+            monitor.stop()
+        for monitor in monitors:
+            monitor.join()
+
+    def look(self, term: int) -> None:
+        """Read the APIServices that have changed. It never waits for another server. term: 0 unless this master
+        leads."""
+        if (RESOURCE[0], "APIService") not in self._server.plurals:  # a server that was assembled without the kind
+            return
+        found = {}
+        for name, revision in self._server.machinery.revisions(*RESOURCE):
+            known = self._api_services.get(name)
+            if known is None or int(known["metadata"]["resourceVersion"]) != revision:
+                known = self._read(name)
+            if known is not None:
+                found[name] = known
+        if found != self._api_services:
+            with self._lock:
+                self._api_services = found
+                self._update_monitors()
+            self._publish()
+        self._registration.notify(term, found)
+
+    def _read(self, name: str) -> Object | None:
+        try:
+            # Any state will do, so this needs no leader.
+            return self._server.local.request("get", *RESOURCE, name=name, query={"resourceVersion": "0"})
+        except NotFound:
+            return None
+
+    def _update_monitors(self) -> None:
+        remote = {name: each for name, each in self._api_services.items() if is_remote(each)}
+        self._stopping = [monitor for monitor in self._stopping if monitor.is_alive()]
+        for name in self._monitors.keys() - remote.keys():
+            self._stopping.append(self._monitors.pop(name))
+            self._stopping[-1].stop()
+        for name, api_service in remote.items():
+            if name in self._monitors:
+                self._monitors[name].update(api_service)
+            else:
+                self._monitors[name] = Monitor(self._server, self._core, api_service, self._publish)
+                self._monitors[name].start()
+
+    def _publish(self) -> None:
+        with self._lock:
+            priorities, remote = {}, {}
+            for name, each in self._api_services.items():
+                version, spec = group_version(each), each["spec"]
+                priorities[version] = Priority(spec["groupPriorityMinimum"], spec["versionPriority"])
+                if is_remote(each):
+                    remote[version] = self._monitors[name].published if is_available(each) else None
+            if (priorities, remote) != (self.snapshot.priorities, self.snapshot.remote):
+                self.snapshot = Snapshot(self.snapshot.generation + 1, priorities, remote)

@@ -1,0 +1,169 @@
+"""Downloads the discovery and OpenAPI documents of an aggregated server.
+
+What is merged into a document that all clients read is checked first: one malformed entry would make them reject all
+of it. Source: kube-aggregator `pkg/apiserver/handler_discovery.go`, `pkg/controllers/{openapi,openapiv3}`.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from knarr.apiserver import discovery, gnostic
+from knarr.apiserver.discovery import GroupVersion
+from knarr.apiserver.http import JSON, Object
+
+log = logging.getLogger("knarr.apiserver")
+
+Fetch = Callable[[str, str], tuple[int, str, bytes]]  # (path, accept) -> (code, content type, body)
+
+_AGGREGATED: Final = ",".join(discovery.AGGREGATED.format(version=version) for version in ("v2", "v2beta1"))
+# What reading a document of an unexpected shape raises.
+_MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionError)
+
+
+class UnusableError(Exception):
+    """The server has no discovery for the group version."""
+
+
+@dataclass(frozen=True, slots=True)
+class OpenApi:
+    """The documents of one group version. v3_url: contains the hash of v3. v2: paths and definitions, in JSON."""
+
+    v3_url: str = ""
+    v3: bytes | None = None
+    v2: bytes | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Published:
+    """resources: in the form of aggregated discovery."""
+
+    resources: list[Object]
+    openapi: OpenApi
+
+
+def download(fetch: Fetch, version: GroupVersion, before: Published | None) -> Published:
+    """Raises ConnectionError, UnusableError. An API without usable OpenAPI is still served."""
+    try:
+        resources = [_resource(each) for each in _resources(fetch, version)]
+    except _MALFORMED as error:
+        raise UnusableError(f"malformed discovery: {error!r}") from None
+    known = before.openapi if before else OpenApi()
+    try:
+        return Published(resources, _openapi(fetch, version, known))
+    except (ConnectionError, *_MALFORMED) as error:
+        log.warning(
+            "could not read the OpenAPI of an APIService", extra={"api": "/".join(version), "error": repr(error)}
+        )
+        return Published(resources, known)
+
+
+def _resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
+    code, content_type, body = fetch("/apis", _AGGREGATED)
+    if code == 200 and "as=APIGroupDiscoveryList" in content_type:
+        groups = [each for each in json.loads(body)["items"] or () if each["metadata"].get("name") == version[0]]
+        for each in (each for group in groups for each in group.get("versions") or ()):
+            if each["version"] == version[1]:
+                return list(each.get("resources") or ())
+    path = "/apis/{}/{}".format(*version)
+    code, _, body = fetch(path, JSON)
+    if code != 200:
+        raise UnusableError(f"{path} returned {code}")
+    return from_legacy(json.loads(body).get("resources") or [])
+
+
+def from_legacy(resources: list[Object]) -> list[Object]:
+    """The entries of an APIResourceList in the form of aggregated discovery. A subresource may lack its parent, as the
+    metrics of custom.metrics.k8s.io do."""
+    found: dict[str, Object] = {}
+    for each in resources:
+        name, _, subresource = each["name"].partition("/")
+        scope = "Namespaced" if each.get("namespaced") else "Cluster"
+        entry = found.setdefault(name, {"resource": name, "scope": scope, "subresources": []})
+        common = {"responseKind": each, "verbs": each.get("verbs")}
+        if subresource:
+            entry["subresources"].append({"subresource": subresource} | common)
+        else:
+            names = {key: each.get(key) for key in ("shortNames", "categories")}
+            entry |= common | names | {"scope": scope, "singularResource": each.get("singularName")}
+    return list(found.values())
+
+
+def _resource(entry: Object) -> Object:
+    """The known fields of an APIResourceDiscovery. Raises TypeError."""
+    checked = {key: _text(entry.get(key)) for key in ("resource", "scope", "singularResource")} | _common(entry)
+    checked |= {key: _texts(entry[key]) for key in ("shortNames", "categories") if entry.get(key)}
+    subresources = entry.get("subresources") or ()
+    subresources = [{"subresource": _text(each["subresource"])} | _common(each) for each in subresources]
+    return checked | ({"subresources": subresources} if subresources else {})
+
+
+def _common(entry: Object) -> Object:
+    kind = entry.get("responseKind") or {}
+    return {
+        "responseKind": {key: _text(kind.get(key)) for key in ("group", "version", "kind")},
+        "verbs": _texts(entry.get("verbs") or []),
+    }
+
+
+def _text(value: object) -> str:
+    if not isinstance(value, str | None):
+        raise TypeError(f"expected a string, not {type(value).__name__}")
+    return (value or "").encode().decode()  # raises ValueError for a lone surrogate
+
+
+def _texts(values: object) -> list[str]:
+    if not isinstance(values, list):
+        raise TypeError(f"expected a list, not {type(values).__name__}")
+    return [_text(each) for each in values]
+
+
+def _openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenApi:
+    def get(path: str) -> bytes | None:
+        code, _, body = fetch(path, JSON)
+        if code not in (200, 404):
+            raise ConnectionError(f"{path} returned {code}")
+        return body if code == 200 else None
+
+    path = "apis/{}/{}".format(*version)
+    listed = json.loads(get("/openapi/v3") or b"{}").get("paths") or {}
+    url = _text(listed[path]["serverRelativeURL"]) if path in listed else ""
+    if "hash=" in url and url == known.v3_url:
+        return known
+    v3, v2 = get(f"/openapi/v3/{path}") if url else None, get("/openapi/v2")
+    try:
+        return OpenApi(url, v3, v2 and swagger_part(json.loads(v2), f"/{path}/"))
+    except _MALFORMED as error:
+        log.warning(
+            "the OpenAPI v2 of an APIService is left out", extra={"api": "/".join(version), "error": repr(error)}
+        )
+        return OpenApi(url, v3)
+
+
+def swagger_part(document: Object, prefix: str) -> bytes:
+    """The paths with this prefix, and the definitions that they need. Shared parameters are written out."""
+    definitions: Object = {}
+
+    def resolved(value: Any) -> Any:
+        if isinstance(value, list):
+            return [resolved(each) for each in value]
+        if not isinstance(value, dict):
+            return value
+        if isinstance(reference := value.get("$ref"), str):
+            section, _, name = reference.removeprefix("#/").partition("/")
+            target = document[section][name.replace("~1", "/").replace("~0", "~")]
+            if section != "definitions":
+                return resolved(target)
+            if name not in definitions:
+                definitions[name] = None  # a definition may refer to itself
+                definitions[name] = resolved(target)
+        return {key: resolved(each) for key, each in value.items()}
+
+    paths = {path: resolved(item) for path, item in document["paths"].items() if f"{path}/".startswith(prefix)}
+    part = {"paths": paths, "definitions": definitions}
+    gnostic.encode(part)  # raises for what has no protobuf form
+    return json.dumps(part, separators=(",", ":"), allow_nan=False).encode()

@@ -1,0 +1,138 @@
+"""Checks the server of one APIService. Every master does, because each needs the server's documents; the leader also
+writes the condition Available. Each APIService has its own thread, so that a server that hangs delays no other."""
+
+from __future__ import annotations
+
+import functools
+import logging
+import threading
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from knarr import _core
+from knarr.apiserver.aggregation import documents
+from knarr.apiserver.aggregation.api_services import (
+    PASSED,
+    RESOURCE,
+    Availability,
+    group_version,
+    service_problem,
+    with_availability,
+)
+from knarr.apiserver.http import JSON, Object
+from knarr.apiserver.local import Local
+from knarr.errors import Conflict, NotFound
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+log = logging.getLogger("knarr.apiserver")
+
+_PERIOD: Final = 1.0  # seconds between two reads of the Service and its endpoints
+_RECHECK: Final = 30.0  # seconds between two checks of a server that works, as in Kubernetes
+_RETRY_MAX: Final = 8.0  # the same for one that fails; the interval doubles up to this
+_ATTEMPTS: Final = 5  # each goes to the next endpoint, and one success is enough
+_ANY_STATE: Final = {"resourceVersion": "0"}  # such a read needs no leader
+
+
+class Monitor(threading.Thread):
+    """published: the server's documents; None if it cannot be reached. on_change is called when they have changed."""
+
+    def __init__(
+        self, server: ApiServer, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
+    ) -> None:
+        super().__init__(name="knarr-apiservice")
+        self.published: documents.Published | None = None
+        self._server = server
+        self._fetch = functools.partial(core.fetch, *group_version(api_service))
+        self._api_service = api_service
+        self._on_change = on_change
+        self._availability = PASSED
+        self._checked: object = None  # everything that the last check depended on
+        self._due = 0.0
+        self._retry = _PERIOD
+        self._last_error = ""
+        self._woken = threading.Event()
+        self._ended = False
+
+    def update(self, api_service: Object) -> None:
+        if api_service is not self._api_service:
+            self._api_service = api_service
+            self._woken.set()
+
+    def stop(self) -> None:
+        self._ended = True
+        self._woken.set()
+
+    def run(self) -> None:
+        while not self._ended:
+            try:
+                self._look(self._api_service)
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
+                self._warn("could not check an APIService", str(error))
+            self._woken.wait(_PERIOD)
+            self._woken.clear()
+
+    def _look(self, api_service: Object) -> None:
+        reference = api_service["spec"]["service"]
+        service, slices = self._read_service(reference)
+        inputs = api_service["spec"], service, slices
+        if inputs != self._checked or time.monotonic() >= self._due:
+            self._availability = service_problem(reference, service, slices) or self._probe(api_service)
+            # Before the status, so that a client that waits for it finds the API in discovery.
+            self.published = self._download(api_service) if self._availability.available else None
+            self._on_change()
+            works = self.published is not None
+            self._checked, self._due = inputs, time.monotonic() + (_RECHECK if works else self._retry)
+            self._retry = _PERIOD if works else min(2 * self._retry, _RETRY_MAX)
+        self._write_status(api_service)
+
+    def _read_service(self, reference: Object) -> tuple[Object | None, list[Object]]:
+        namespace, name = reference["namespace"], reference["name"]
+        request = self._server.local.request
+        try:
+            service = request("get", "", "v1", "services", namespace, name, query=_ANY_STATE)
+        except NotFound:
+            return None, []
+        query = _ANY_STATE | {"labelSelector": f"kubernetes.io/service-name={name}"}
+        return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
+
+    def _probe(self, api_service: Object) -> Availability:
+        """As in Kubernetes, the probe accepts any certificate: it sends nothing of a user."""
+        reference, path = api_service["spec"]["service"], "/apis/{}/{}".format(*group_version(api_service))
+        url = f"https://{reference['name']}.{reference['namespace']}.svc:{reference['port']}{path}"
+        for _ in range(_ATTEMPTS):
+            try:
+                code = self._fetch(path, JSON, verify=False)[0]
+            except ConnectionError as error:
+                why = str(error)
+                continue
+            if 200 <= code < 300:
+                return PASSED
+            why = f"bad status from {url}: {code}"
+        return Availability(False, "FailedDiscoveryCheck", f"failing or missing response from {url}: {why}")
+
+    def _download(self, api_service: Object) -> documents.Published | None:
+        for _ in range(_ATTEMPTS):
+            try:
+                return documents.download(self._fetch, group_version(api_service), self.published)
+            except (ConnectionError, documents.UnusableError) as error:
+                why = str(error)
+        self._warn("could not read the discovery of an APIService", why)
+        return None
+
+    def _write_status(self, api_service: Object) -> None:
+        desired = with_availability(api_service, self._availability)
+        if desired is None or self._ended or not (term := self._server.gateway.leads(0, 0)):
+            return
+        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        try:
+            local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
+        except (Conflict, NotFound):
+            return  # it has changed, so `update` or `stop` follows
+
+    def _warn(self, message: str, error: str) -> None:
+        if error != self._last_error and not self._ended:
+            log.warning(message, extra={"apiservice": self._api_service["metadata"]["name"], "error": error})
+        self._last_error = error

@@ -1,0 +1,132 @@
+"""The local APIServices: the leader keeps one for each group version that it serves itself.
+
+Source: kube-aggregator `pkg/controllers/autoregister`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import logging
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Final
+
+from knarr.apiserver.aggregation.api_services import LOCAL, RESOURCE, is_remote, with_availability
+from knarr.apiserver.discovery import default_priority
+from knarr.apiserver.http import Object
+from knarr.apiserver.local import Local
+from knarr.errors import AlreadyExists, Conflict, NotFound
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+log = logging.getLogger("knarr.apiserver")
+
+# "true" for custom kinds; "onstart" for built-in ones, which are only restored when a master becomes the leader.
+MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
+# metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
+_UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")
+_RETRY: Final = 10.0  # seconds after a rejected write
+
+Write = tuple[str, Object, str]  # verb, object, subresource
+
+
+def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
+    """The desired APIServices by name."""
+    found = {}
+    for kind in sorted(kinds, key=lambda each: "custom" not in each):  # a built-in kind decides for its group version
+        group, version, is_custom = kind["group"], kind["version"], "custom" in kind
+        if group in _UNREGISTERED:
+            continue
+        name, priority = f"{version}.{group}", default_priority((group, version))
+        spec = {"version": version, "groupPriorityMinimum": priority.group, "versionPriority": priority.version}
+        found[name] = {
+            "apiVersion": "apiregistration.k8s.io/v1",
+            "kind": "APIService",
+            "metadata": {"name": name, "labels": {MANAGED: "true" if is_custom else "onstart"}},
+            "spec": ({"group": group} if group else {}) | spec,
+        }
+    return found
+
+
+def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
+    """starting: this master has just become the leader."""
+
+    def is_managed(api_service: Object) -> bool:
+        mode = (api_service["metadata"].get("labels") or {}).get(MANAGED)
+        return mode == "true" or (mode == "onstart" and starting)
+
+    for name, each in desired.items():
+        if name not in existing and is_managed(each):
+            yield "create", each, ""
+    for name, each in existing.items():
+        if "deletionTimestamp" in each["metadata"]:
+            continue
+        if is_managed(each) and name not in desired:
+            yield "delete", each, ""
+        elif is_managed(each) and each["spec"] != desired[name]["spec"]:
+            yield "update", each | {"spec": desired[name]["spec"]}, ""
+        elif not is_remote(each) and (available := with_availability(each, LOCAL)):
+            yield "update", available, "status"
+
+
+class Registration:
+    """The writes have their own thread, because an admission webhook may hold them up."""
+
+    def __init__(self, server: ApiServer) -> None:
+        self._server = server
+        self._state: tuple[int, list[Object], Mapping[str, Object]] = (0, [], {})
+        self._started_term = 0
+        self._woken = threading.Event()
+        self._ended = False
+        self._thread = threading.Thread(target=self._run, name="knarr-apiservices")
+
+    def start(self) -> None:
+        """A single master has its APIServices when this returns."""
+        self._reconcile()
+        self._thread.start()
+
+    def stop(self) -> None:
+        self._ended = True
+        self._woken.set()
+        if self._thread.ident is not None:
+            self._thread.join()
+
+    def notify(self, term: int, existing: Mapping[str, Object]) -> None:
+        """Call this when the served kinds agree with the definitions in the store."""
+        state = term, self._server.kinds, existing
+        if state != self._state:
+            self._state = state
+            self._woken.set()
+
+    def _run(self) -> None:
+        done = True
+        while not self._ended:
+            self._woken.wait(None if done else _RETRY)
+            self._woken.clear()
+            done = self._ended or self._reconcile()
+
+    def _reconcile(self) -> bool:
+        """Returns whether everything was written."""
+        term, kinds, existing = self._state
+        if not term:
+            return True
+        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        try:
+            for write in writes(local_api_services(kinds), existing, starting=term != self._started_term):
+                with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # it has changed, so `notify` follows
+                    _send(local, write)
+        except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
+            log.warning("could not write a local APIService", extra={"error": str(error)})
+            return False
+        self._started_term = term
+        return True
+
+
+def _send(local: Local, write: Write) -> None:
+    verb, body, subresource = write
+    metadata = body["metadata"]
+    if verb == "delete":
+        body = {"preconditions": {"resourceVersion": metadata["resourceVersion"]}}
+    local.request(verb, *RESOURCE, "", "" if verb == "create" else metadata["name"], subresource, body=body)

@@ -1,0 +1,125 @@
+//! The server behind one APIService, and the connections to it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use http::header::HOST;
+use http::{HeaderValue, Request, Response};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::SendRequest;
+use knarr_machinery::Machinery;
+use knarr_value::Value;
+use parking_lot::Mutex;
+use rustls::sign::CertifiedKey;
+
+use super::is_repeatable;
+use crate::outbound;
+use crate::proxy::kubelet::Outgoing;
+use crate::proxy::locate::{self, Address};
+use crate::tls;
+use crate::upload::Upload;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.
+const IDLE: Duration = Duration::from_secs(60);
+/// Connections that are kept for one APIService.
+const KEPT_MAX: usize = 16;
+
+struct Connection {
+    address: Address,
+    /// Ready again once the last response has been read.
+    sender: SendRequest<Outgoing>,
+    used: Instant,
+}
+
+pub(crate) struct Backend {
+    pub group: String,
+    pub version: String,
+    pub available: bool,
+    namespace: String,
+    service: String,
+    port: u16,
+    /// PEM, in base64. Empty: the CAs of the system.
+    ca_bundle: String,
+    skips_verification: bool,
+    kept: Mutex<Vec<Connection>>,
+}
+
+impl Backend {
+    /// None for a local APIService.
+    pub fn of(api_service: &Value) -> Option<Self> {
+        let spec = api_service.get("spec")?;
+        let service = spec.get("service").filter(|service| !service.is_null())?;
+        let conditions = api_service.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
+        let available = conditions.iter().find(|condition| condition.str_at(&["type"]) == "Available");
+        Some(Self {
+            group: spec.str_at(&["group"]).to_owned(),
+            version: spec.str_at(&["version"]).to_owned(),
+            available: available.is_some_and(|condition| condition.str_at(&["status"]) == "True"),
+            namespace: service.str_at(&["namespace"]).to_owned(),
+            service: service.str_at(&["name"]).to_owned(),
+            port: service.get("port")?.as_i64()?.try_into().ok()?,
+            ca_bundle: spec.str_at(&["caBundle"]).to_owned(),
+            skips_verification: spec.get("insecureSkipTLSVerify").and_then(Value::as_bool) == Some(true),
+            kept: Mutex::default(),
+        })
+    }
+
+    /// Sends a request to one of the Service's endpoints. Errors: why there is no response.
+    pub async fn send(
+        &self,
+        machinery: &Machinery,
+        certificate: Option<Arc<CertifiedKey>>,
+        mut request: Request<Upload>,
+        verify: bool,
+    ) -> Result<Response<Incoming>, String> {
+        let address = locate::service(machinery, &self.namespace, &self.service, self.port)?;
+        let host = HeaderValue::from_str(&address.to_string()).map_err(|error| error.to_string())?;
+        request.headers_mut().insert(HOST, host);
+        // The server may close a kept connection at any time, so other requests get a new one.
+        let reuses = verify && is_repeatable(&request);
+        let (head, body) = request.into_parts();
+        if reuses && let Some(mut sender) = self.take(&address) {
+            let request = Request::from_parts(head.clone(), Upload::memory(Bytes::new()).forward());
+            if let Ok(response) = sender.send_request(request).await {
+                self.keep(address, sender);
+                return Ok(response);
+            }
+        }
+        let ca = STANDARD.decode(&self.ca_bundle).map_err(|error| format!("caBundle: {error}"))?;
+        let ca = (verify && !self.skips_verification).then_some(ca.as_slice());
+        let config = tls::front_proxy(ca, certificate).map_err(|error| error.to_string())?;
+        let name = format!("{}.{}.svc", self.service, self.namespace);
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, outbound::connect(&address, &name, config)).await;
+        let mut sender = connected.unwrap_or_else(|_| Err(format!("dial tcp {address}: i/o timeout")))?;
+        let response = sender.send_request(Request::from_parts(head, body.forward())).await;
+        if reuses {
+            self.keep(address, sender);
+        }
+        response.map_err(|error| error.to_string())
+    }
+
+    /// Responses that are still being read go on.
+    pub fn close_idle(&self) {
+        self.kept.lock().clear();
+    }
+
+    fn take(&self, address: &Address) -> Option<SendRequest<Outgoing>> {
+        let mut kept = self.kept.lock();
+        kept.retain(|connection| connection.used.elapsed() < IDLE && !connection.sender.is_closed());
+        let at = kept.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
+        Some(kept.remove(at).sender)
+    }
+
+    /// The oldest connection makes room, because it is most likely a watch.
+    fn keep(&self, address: Address, sender: SendRequest<Outgoing>) {
+        let mut kept = self.kept.lock();
+        if kept.len() >= KEPT_MAX {
+            kept.remove(0);
+        }
+        kept.push(Connection { address, sender, used: Instant::now() });
+    }
+}

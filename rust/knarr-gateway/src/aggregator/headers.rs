@@ -1,0 +1,83 @@
+//! The headers of a request to an aggregated API server. Source: client-go `transport/round_trippers.go`.
+
+use std::fmt::Write as _;
+use std::net::IpAddr;
+
+use http::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use knarr_base::User;
+use knarr_machinery::Status;
+
+use crate::proxy::raw::end_to_end;
+use crate::upgrade;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+
+/// The client's headers without its credentials and without anything that it says about who it is.
+pub fn forwarded(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
+    let passes = |name: &HeaderName| {
+        ![AUTHORIZATION, HOST].contains(name)
+            && !["x-remote-", "impersonate-"].iter().any(|prefix| name.as_str().starts_with(prefix))
+    };
+    let passed = end_to_end(headers).filter(|(name, _)| passes(name));
+    let mut out: HeaderMap = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
+    if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
+        out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        out.insert(UPGRADE, protocol);
+    }
+    let source = source.map(|address| address.to_canonical().to_string());
+    let sources: Vec<&str> = upgrade::texts(headers, FORWARDED_FOR).chain(source.as_deref()).collect();
+    if let Some(sources) = HeaderValue::from_str(&sources.join(", ")).ok().filter(|sources| !sources.is_empty()) {
+        out.insert(FORWARDED_FOR, sources);
+    }
+    out
+}
+
+/// Adds the headers that name the user. Errors: 400 if one of them would arrive as another text.
+pub fn identify(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
+    let mut add = |name: &str, text: &str| {
+        let value = HeaderValue::from_bytes(text.as_bytes()).ok().filter(|_| text.trim_ascii() == text);
+        let added =
+            HeaderName::try_from(name).ok().zip(value).and_then(|(name, value)| headers.try_append(name, value).ok());
+        added.map(drop).ok_or_else(|| Status::bad_request(format!("{text:?} cannot be sent in the header {name}")))
+    };
+    add("X-Remote-User", &user.name)?;
+    if !user.uid.is_empty() {
+        add("X-Remote-Uid", &user.uid)?;
+    }
+    user.groups.iter().try_for_each(|group| add("X-Remote-Group", group))?;
+    user.extra.iter().try_for_each(|(key, values)| values.iter().try_for_each(|value| add(&extra_header(key), value)))
+}
+
+/// The server lowers the name's case and then decodes it, so capitals are encoded too.
+fn extra_header(key: &str) -> String {
+    let mut name = "X-Remote-Extra-".to_owned();
+    for byte in key.bytes() {
+        if byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-._".contains(&byte) {
+            name.push(char::from(byte));
+        } else {
+            // Writing to a String cannot fail.
+            let _ = write!(name, "%{byte:02X}");
+        }
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_of_extras_are_percent_encoded() {
+        assert_eq!(extra_header("example.com/Team 1%"), "X-Remote-Extra-example.com%2F%54eam%201%25");
+    }
+
+    #[test]
+    fn a_name_that_a_header_would_change_is_rejected() {
+        let send = |name: &str| identify(&mut HeaderMap::new(), &User { name: name.to_owned(), ..User::default() });
+        for name in [" admin", "admin\t", "a\r\nX-Remote-Group: system:masters"] {
+            assert_eq!(send(name).expect_err(name).code, 400);
+        }
+        assert!(send("Zoë Lee").is_ok());
+    }
+}

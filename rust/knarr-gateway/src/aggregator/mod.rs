@@ -1,0 +1,204 @@
+//! API aggregation: requests for a group version that an APIService assigns to another server are proxied to it.
+//!
+//! ```text
+//!  client --its credentials--> authentication, authorization, flow control
+//!         --the front proxy's certificate, X-Remote-User ...--> an endpoint of the APIService's Service
+//! ```
+//! Python decides which APIServices are available, and merges their discovery and OpenAPI (`apiserver/aggregation`).
+//! Source: kube-aggregator `pkg/apiserver/handler_proxy.go`.
+
+mod backend;
+mod headers;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use bytes::Bytes;
+use http::header::{ACCEPT, CONTENT_TYPE, LOCATION};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Request};
+use http_body_util::{BodyExt, Limited};
+use hyper::upgrade::OnUpgrade;
+use knarr_authz::MASTERS;
+use knarr_base::{Revision, User};
+use knarr_machinery::{Machinery, Status};
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_value::stored;
+use rustls::sign::CertifiedKey;
+
+use self::backend::Backend;
+use crate::clients::Client;
+use crate::connections::StreamGuard;
+use crate::gateway::Gateway;
+use crate::proxy::raw;
+use crate::reply::{self, Reply};
+use crate::request_info::RequestInfo;
+use crate::tls::{self, TlsError};
+use crate::upgrade;
+use crate::upload::Upload;
+
+/// The prefix of the keys of APIServices.
+pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";
+const PREFIX_END: &[u8] = b"apiregistration.k8s.io/apiservices0";
+/// The user of the server's own requests for discovery and OpenAPI.
+const OWN_USER: &str = "system:kube-aggregator";
+/// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
+const DOCUMENT_BYTES_MAX: usize = 32 << 20;
+
+/// The APIServices that name a Service, and the certificate that their servers trust.
+#[derive(Default)]
+pub struct Aggregator {
+    /// By their keys in the store.
+    backends: ArcSwap<BTreeMap<Bytes, Arc<Backend>>>,
+    certificate: ArcSwapOption<CertifiedKey>,
+}
+
+/// A response that was read completely.
+pub struct Document {
+    pub code: u16,
+    pub content_type: String,
+    pub body: Bytes,
+}
+
+impl Aggregator {
+    /// Subscribes to the store, then reads the existing APIServices.
+    pub(crate) fn start(store: &dyn Store) -> Result<Arc<Self>, StoreError> {
+        let aggregator = Arc::new(Self::default());
+        store.subscribe(aggregator.clone());
+        // Under the store's lock, so that no older state overwrites a change.
+        store.visit(KeySpace::Cluster, PREFIX, PREFIX_END, None, &mut |key, record| {
+            aggregator.update(key, Some(record));
+            true
+        })?;
+        Ok(aggregator)
+    }
+
+    /// Sets the front proxy's client certificate and key (PEM) for new connections. After an error the old ones stay.
+    pub fn set_certificate(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
+        self.certificate.store(Some(Arc::new(tls::certified_key(certificate, key, "front proxy certificate")?)));
+        // A server checks the certificate of a connection again for each request.
+        self.backends.load().values().for_each(|backend| backend.close_idle());
+        Ok(())
+    }
+
+    fn update(&self, key: &Bytes, record: Option<&Arc<Record>>) {
+        let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());
+        let backend = object.as_ref().and_then(Backend::of).map(Arc::new);
+        self.backends.rcu(|backends| {
+            let mut backends = BTreeMap::clone(backends);
+            match &backend {
+                Some(backend) => backends.insert(Bytes::copy_from_slice(key), backend.clone()),
+                None => backends.remove(key),
+            };
+            backends
+        });
+    }
+
+    fn find(&self, group: &str, version: &str) -> Option<Arc<Backend>> {
+        self.backends.load().values().find(|backend| backend.group == group && backend.version == version).cloned()
+    }
+
+    /// The server of `/apis/GROUP/VERSION` and of the paths below it. None: this server.
+    pub(crate) fn backend(&self, info: &RequestInfo<'_>) -> Option<Arc<Backend>> {
+        match &info.resource {
+            _ if !info.path.starts_with("/apis/") => None,
+            Some(found) => self.find(&found.group, &found.version),
+            None => match info.segments()?.as_slice() {
+                [_, group, version] => self.find(group, version),
+                _ => None,
+            },
+        }
+    }
+
+    /// Gets a document from the server of a group version, available or not, as the aggregator's own user.
+    /// verify: whether to check the server's certificate. Errors: why there is no response.
+    pub async fn fetch(
+        &self,
+        machinery: &Machinery,
+        (group, version): (&str, &str),
+        (path, accept): (&str, &str),
+        verify: bool,
+        timeout: Duration,
+    ) -> Result<Document, String> {
+        let backend = self.find(group, version).ok_or_else(|| format!("no APIService for {group}/{version}"))?;
+        let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
+        headers::identify(&mut headers, &user).map_err(|status| status.message)?;
+        let mut request = Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
+        *request.headers_mut() = headers;
+        let exchange = async {
+            let certificate = self.certificate.load_full();
+            let (head, body) = backend.send(machinery, certificate, request, verify).await?.into_parts();
+            let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
+            let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+            Ok(Document { code: head.status.as_u16(), content_type: content_type.to_owned(), body: body.to_bytes() })
+        };
+        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+    }
+}
+
+impl Sink for Aggregator {
+    fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
+        for change in changes.iter().filter(|change| space == KeySpace::Cluster && change.key.starts_with(PREFIX)) {
+            self.update(&change.key, change.record.as_ref());
+        }
+    }
+}
+
+/// An authorized request for an aggregated API.
+pub(crate) struct Proxied<'a> {
+    pub parts: &'a Parts,
+    pub info: &'a RequestInfo<'a>,
+    pub user: &'a User,
+    /// None: this process.
+    pub source: Option<std::net::IpAddr>,
+    /// None: it has no limits.
+    pub client: Option<&'a Arc<Client>>,
+}
+
+impl Gateway {
+    /// Forwards a request to an aggregated API server, and streams its response.
+    pub(crate) async fn proxy_aggregated(
+        &self,
+        backend: &Backend,
+        proxied: Proxied<'_>,
+        body: Upload,
+        on_upgrade: Option<OnUpgrade>,
+    ) -> Result<Reply, Status> {
+        let Proxied { parts, info, user, source, client } = proxied;
+        // The other server could read such a path as another one than was authorized.
+        if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
+            return Ok(reply::not_found(false));
+        }
+        if !backend.available {
+            return Ok(reply::text(503, "service unavailable\n"));
+        }
+        // Each request has a connection of its own until the client has read the response.
+        let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
+        let protocol = upgrade::wanted(&parts.headers);
+        let request = Request::builder().method(&parts.method).uri(info.query.encode_after(info.path)).body(body);
+        let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
+        *request.headers_mut() = headers::forwarded(&parts.headers, protocol, source);
+        headers::identify(request.headers_mut(), user)?;
+        let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
+        {
+            Ok(response) => response,
+            Err(why) => return Err(Status::unavailable(format!("error trying to reach service: {why}"))),
+        };
+        // A client would follow a redirect with its credentials.
+        if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
+            return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
+        }
+        let mut reply = raw::relay(response, protocol, on_upgrade).await?;
+        reply.body_mut().keep(StreamGuard { usage, busy: None });
+        Ok(reply)
+    }
+}
+
+/// Whether a request may be sent again if its connection turns out to be closed.
+fn is_repeatable(request: &Request<Upload>) -> bool {
+    request.method() == Method::GET && request.body().size() == Some(0) && upgrade::wanted(request.headers()).is_none()
+}

@@ -1,0 +1,69 @@
+//! `Aggregator`: the gateway's connections to aggregated API servers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pyo3::exceptions::{PyConnectionError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+use tokio::sync::watch;
+
+use crate::gateway::Gateway;
+use crate::runtime::runtime;
+
+/// Like kube-aggregator's limit for discovery.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Aggregator(gateway): the part of a Gateway that proxies to the servers of APIServices.
+#[pyclass(frozen, module = "knarr._core")]
+pub(crate) struct Aggregator {
+    core: Arc<knarr_gateway::Gateway>,
+    stop: watch::Sender<bool>,
+}
+
+#[pymethods]
+impl Aggregator {
+    #[new]
+    fn new(gateway: PyRef<'_, Gateway>) -> Self {
+        Self { core: gateway.core().clone(), stop: watch::Sender::new(false) }
+    }
+
+    /// Use this client certificate (PEM) for new connections. Raises ValueError; then the old one stays in use.
+    fn set_certificate(&self, certificate: &[u8], key: &[u8]) -> PyResult<()> {
+        self.core.aggregator.set_certificate(certificate, key).map_err(|error| PyValueError::new_err(error.to_string()))
+    }
+
+    /// GET `path` from the server of a group version. Returns (code, content_type, body). verify: check the server's
+    /// certificate as its APIService says. Raises ConnectionError.
+    #[pyo3(signature = (group, version, path, accept, *, verify=true))]
+    fn fetch<'py>(
+        &self,
+        py: Python<'py>,
+        group: &str,
+        version: &str,
+        path: &str,
+        accept: &str,
+        verify: bool,
+    ) -> PyResult<(u16, String, Bound<'py, PyBytes>)> {
+        let (runtime, core, mut stop) = (runtime()?, &self.core, self.stop.subscribe());
+        let fetch = core.aggregator.fetch(&core.machinery, (group, version), (path, accept), verify, FETCH_TIMEOUT);
+        let fetch = async {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => Err("the server is stopping".to_owned()),
+                fetched = fetch => fetched,
+            }
+        };
+        let document = py.detach(|| runtime.block_on(fetch)).map_err(PyConnectionError::new_err)?;
+        Ok((document.code, document.content_type, PyBytes::new(py, &document.body)))
+    }
+
+    /// Make current and later calls of `fetch` fail.
+    fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+}
+
+pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_class::<Aggregator>()
+}
