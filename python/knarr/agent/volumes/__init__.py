@@ -155,7 +155,7 @@ class PodVolumes:
             path = mount["mountPath"]
             made.append(
                 Mount(
-                    container_path=path if path.startswith("/") else "/" + path,
+                    container_path=path if path.startswith("/") else str(Path("/", path)),
                     host_path=str(host),
                     readonly=bool(mount.get("readOnly")) or volume.read_only,
                     propagation=mount.get("mountPropagation") or "None",

@@ -49,7 +49,8 @@ class FilesVolume:
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
             mounts.mount_tmpfs(self.path, "mode=0755")
-        self.path.chmod(0o777)
+        # kubelet has a tmpfs for all but ConfigMaps, and that has the sticky bit.
+        self.path.chmod(0o777 if self._kind == "configMap" else 0o1777)
         own(self.path, self._context.fs_group, read_only=True)
 
     async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
