@@ -188,3 +188,18 @@ async def test_a_resize_waits_for_the_container_that_it_restarts(node, monkeypat
     stops.done.set()
     await node.api.until(lambda: node.container("p")["restartCount"] == 1)
     assert check.await_count == 1
+
+
+async def test_a_job_whose_container_exits_cleanly_after_a_failed_liveness_probe_runs_again(node) -> None:
+    results = iter([ExecResult(1, b"", b"")])
+    node.agent.runtime.exec_sync = AsyncMock(side_effect=lambda *_: next(results, ExecResult(0, b"", b"")))
+    node.run("p", {"livenessProbe": {"exec": {"command": ["alive"]}, "failureThreshold": 1}}, restartPolicy="OnFailure")
+    await node.api.until(lambda: node.container("p").get("restartCount") or node.status("p")["phase"] == "Succeeded")
+    assert (node.status("p")["phase"], node.container("p")["restartCount"]) == ("Running", 1)
+
+
+async def test_a_hook_that_outlasts_the_grace_period_is_reported(node) -> None:
+    node.run("p", {"lifecycle": {"preStop": {"sleep": {"seconds": HOUR}}}})
+    await node.until_ready("p")
+    node.api.delete("pods", "p", grace=1)
+    await node.until_event("p", "Warning", "FailedPreStopHook", "PreStopHook failed")

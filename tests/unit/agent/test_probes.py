@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
+from knarr.agent.pods.probe_requests import Outcome, grpc_health
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
 from polling import until
@@ -69,3 +71,12 @@ async def test_a_probes_command_sees_only_literal_values() -> None:
     variables = [{"name": "A", "value": "a"}, {"name": "B", "valueFrom": {"fieldRef": {}}}]
     await run_probe(runtime, {"exec": {"command": ["$(A),$(B),$(C)"]}}, Target("id", "", {"env": variables}))
     assert runtime.exec_sync.call_args.args[1] == ("a,,$(C)",)
+
+
+async def test_a_grpc_probe_tries_to_connect_until_its_timeout() -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = closed.getsockname()[1]
+        outcome = await grpc_health("127.0.0.1", port, "", 0.1)
+    text = f'timeout: failed to connect service "127.0.0.1:{port}" within 0.1s: context deadline exceeded'
+    assert outcome == Outcome(False, text)

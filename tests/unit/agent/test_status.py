@@ -73,3 +73,14 @@ def test_the_restart_count_goes_on_when_the_runtime_has_lost_its_records(name, b
     subject = pod(init=(init("side", sidecar=True),) if name == "side" else ())
     lost = after(subject, before, *[seen()] * reports)
     assert steps.step(lost, seen(), NOW).actions == (steps.StartContainer(name, 5),)
+
+
+@pytest.mark.parametrize(("policy", "code"), [("OnFailure", 0), ("Never", 0), ("Never", 143)])
+def test_a_container_that_was_stopped_for_a_restart_does_not_end_its_pod(policy, code) -> None:
+    """For a failed liveness probe, a new image or a resize. Otherwise a Job would count it as done."""
+    stopped = seen(ran("c", EXITED, code), restarting=frozenset("c"))
+    assert after(pod(policy=policy), seen(ran("c")), stopped)["status"]["phase"] == "Running"
+    pulling = replace(stopped, failures={"c": Failure("ErrImagePull", "", NOW)})
+    assert reasons(after(pod(policy=policy), pulling)) == ["ErrImagePull"]
+    without_sandbox = replace(stopped, sandboxes=(box(ready=False),), cleaned=True)
+    assert after(pod(policy=policy), without_sandbox)["status"]["phase"] == ("Failed" if code else "Succeeded")

@@ -450,3 +450,9 @@ def test_a_shutdown_stops_a_pod_and_keeps_its_volumes() -> None:
     check(pod(), seen(ran("c"), shutdown_grace=9), steps.KillContainer("c0", "c", 9, "Stopping container c"))
     check(pod(), seen(ran("c", EXITED), shutdown_grace=9), steps.StopSandbox("s0"))
     check(pod(), seen(ran("c", EXITED), boxes=(box(ready=False),), shutdown_grace=9))
+
+
+def test_the_event_of_a_killed_sidecar_has_kubelets_text() -> None:
+    sick = seen(ran("s"), ran("c"), probes={"s0": ProbeState(failed="liveness")})
+    (kill,) = steps.step(pod(init=(init("s", sidecar=True),)), sick, NOW).actions
+    assert kill == steps.KillContainer("s0", "s", 30, "Init container s failed liveness probe", "liveness")

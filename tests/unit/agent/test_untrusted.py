@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+import grpc.aio
 import pytest
 from knarr.agent.host import cgroups
 from knarr.agent.pods import container_start
@@ -210,9 +211,14 @@ async def test_a_probes_host_name_is_resolved_outside_the_shared_threads(monkeyp
 
 
 async def test_a_grpc_probe_can_name_a_long_service() -> None:
-    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
-        outcome = await grpc_health("127.0.0.1", server.sockets[0].getsockname()[1], "s" * 300, 60.0)
-    assert "health rpc probe failed" in outcome.text
+    server = grpc.aio.server()
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        outcome = await grpc_health("127.0.0.1", port, "s" * 300, 60.0)
+    finally:
+        await server.stop(None)
+    assert "does not implement the grpc health protocol" in outcome.text
 
 
 async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_policies(tmp_path: Path) -> None:

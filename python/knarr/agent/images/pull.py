@@ -38,10 +38,18 @@ class ImageError(Exception):
 def default_tag(image: str) -> str:
     """`busybox` -> `busybox:latest`. Raises ValueError for an invalid reference."""
     if not is_reference(image):
-        raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format')
+        raise ValueError(f'couldn\'t parse image name "{image}": invalid reference format{_case_hint(image)}')
     if "@" in image or ":" in image.rsplit("/", 1)[-1]:
         return image
     return f"{image}:latest"
+
+
+def _case_hint(image: str) -> str:
+    host, slash, rest = image.partition("/")
+    has_host = host == "localhost" or "." in host or ":" in host or host != host.lower()
+    repository = (rest if has_host else image) if slash else f"library/{image}"
+    repository = repository.partition(":")[0]
+    return f": repository name ({repository}) must be lowercase" if repository != repository.lower() else ""
 
 
 def default_policy(image: str) -> str:

@@ -478,10 +478,8 @@ class PodActions:
         try:
             async with asyncio.timeout(grace):
                 await run_hook(self._shared.runtime, hook, spec, container_id, ips[0] if ips else "127.0.0.1")
-        except TimeoutError:
-            log.info("preStop took longer than the grace period: container=%s", spec["name"])
-        except HookError as error:
-            log.info("preStop failed: container=%s error=%s", spec["name"], error)
+        except (HookError, TimeoutError) as error:
+            log.info("preStop failed: container=%s error=%s", spec["name"], str(error) or "the grace period is over")
             self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
 
     async def _cleanup(self) -> None:

@@ -13,6 +13,7 @@ from knarr.kits.quantity import amount, milli, whole
 from knarr.pods import Placement, host_ports, pod_total
 
 from .observed import Rejection
+from .security import sysctls
 
 OS_LABEL = "kubernetes.io/os"
 SAFE_SYSCTLS = (
@@ -79,6 +80,9 @@ def admit(
         capacity = (milli if name == "cpu" else whole)(amount(allocatable, name))
         if wanted + used > capacity:
             return _insufficient(name, wanted, used, capacity)
+    for name, wanted in pod_total(pod["spec"], "requests").items():
+        if name.startswith("hugepages-") and wanted > (capacity := whole(amount(allocatable, name))):
+            return _insufficient(name, wanted, 0, capacity)
     placement = Placement(pod["spec"])
     if not placement.selects(node["metadata"]["name"], node["metadata"].get("labels")):
         return _predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
@@ -86,9 +90,9 @@ def admit(
         return _predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
     if not placement.tolerates((node.get("spec") or {}).get("taints"), "NoExecute"):
         return _predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
-    for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
-        if not _sysctl_allowed(sysctl["name"].replace("/", "."), unsafe_sysctls):
-            return Rejection("SysctlForbidden", f'forbidden sysctl: "{sysctl["name"]}" not allowlisted')
+    for name in sysctls(pod):
+        if not _sysctl_allowed(name, unsafe_sysctls):
+            return Rejection("SysctlForbidden", f'forbidden sysctl: "{name}" not allowlisted')
     return None
 
 

@@ -107,6 +107,7 @@ def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: Sup
     mode = mount.get("recursiveReadOnly")
     if mode == "Enabled" and not possible:
         raise ConfigError(
+            "failed to resolve recursive read-only mode: "
             f'volume "{mount["name"]}" requested recursive read-only mode, but it is not supported by the runtime'
         )
     return possible and mode in ("Enabled", "IfPossible")

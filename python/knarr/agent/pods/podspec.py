@@ -21,8 +21,8 @@ from ..host.cgroups import parent_path
 from ..runtime import CgroupDriver, ContainerSpec, Image, Mount, PortMapping, SandboxSpec
 from . import env as environment
 from .env import ConfigError, Sources, expand, expand_all, references
-from .resources import container_limits, is_sidecar, pod_limits, qos_class
-from .security import container_security, namespaces, sandbox_security
+from .resources import container_limits, is_sidecar, overhead_limits, qos_class, sandbox_limits
+from .security import container_security, namespaces, sandbox_security, sysctls
 
 POD_NAME = "io.kubernetes.pod.name"
 POD_NAMESPACE = "io.kubernetes.pod.namespace"
@@ -32,6 +32,7 @@ CONTAINER_HASH = "io.kubernetes.container.hash"
 RESTART_COUNT = "io.kubernetes.container.restartCount"
 TERMINATION_PATH = "io.kubernetes.container.terminationMessagePath"
 TERMINATION_POLICY = "io.kubernetes.container.terminationMessagePolicy"
+CONTAINER_PORTS = "io.kubernetes.container.ports"
 POD_GRACE = "io.kubernetes.pod.terminationGracePeriod"
 AGENT = "knarr.dev/agent"
 
@@ -209,7 +210,8 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
         text = "\n".join(lines) + "\n"
     if aliases := spec.get("hostAliases"):
         text += "\n# Entries added by HostAliases.\n"
-        text += "".join("\t".join(map(_word, [a["ip"], *(a.get("hostnames") or ())])) + "\n" for a in aliases)
+        for alias in aliases:
+            text += _word(alias["ip"]) + "\t" + "\t".join(map(_word, alias.get("hostnames") or ())) + "\n"
     return text
 
 
@@ -247,7 +249,6 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
             f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long "
             f"({KERNEL_HOSTNAME_BYTES_MAX} characters is the max, {len(full)} characters requested)"
         )
-    sysctls = {s["name"]: s["value"] for s in (spec.get("securityContext") or {}).get("sysctls") or ()}
     return SandboxSpec(
         name=metadata["name"],
         namespace=metadata["namespace"],
@@ -264,8 +265,9 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
         cgroup_parent=cgroup(pod, node),
         namespaces=namespaces(pod),
         security=sandbox_security(pod),
-        sysctls=sysctls,
-        limits=pod_limits(pod),
+        sysctls=sysctls(pod),
+        limits=sandbox_limits(pod),
+        overhead=overhead_limits(pod),
     )
 
 
@@ -304,6 +306,7 @@ def container_spec(
             TERMINATION_PATH: termination_path,
             TERMINATION_POLICY: container.get("terminationMessagePolicy") or "File",
             POD_GRACE: str(grace),
+            **_ports_annotation(container),
         },
         log_path=f"{container['name']}/{attempt}.log",
         stdin=bool(container.get("stdin")),
@@ -313,6 +316,13 @@ def container_spec(
         security=container_security(pod, container, image),
         namespaces=namespaces(pod),
     )
+
+
+def _ports_annotation(container: Mapping[str, Any]) -> dict[str, str]:
+    """Monitoring agents that ask the runtime find a container's ports here."""
+    fields = ("name", "hostPort", "containerPort", "protocol", "hostIP")
+    ports = [{field: port[field] for field in fields if port.get(field)} for port in container.get("ports") or ()]
+    return {CONTAINER_PORTS: json.dumps(ports, separators=(",", ":"))} if ports else {}
 
 
 def role(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Literal["main", "init", "sidecar"]:

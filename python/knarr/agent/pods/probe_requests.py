@@ -157,8 +157,16 @@ async def grpc_health(host: str, port: int, service: str, seconds: float) -> Out
     request = StringValue(value=service).SerializeToString()  # the same wire format
     async with grpc.aio.insecure_channel(shown, options=[("grpc.enable_http_proxy", 0)]) as channel:
         check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
+        deadline = asyncio.get_running_loop().time() + seconds
         try:
-            answer = await check(request, timeout=seconds)
+            async with asyncio.timeout_at(deadline):  # a refused connection is tried again until then
+                await channel.channel_ready()
+        except TimeoutError:
+            return Outcome(
+                False, f'timeout: failed to connect service "{shown}" within {seconds:g}s: context deadline exceeded'
+            )
+        try:
+            answer = await check(request, timeout=deadline - asyncio.get_running_loop().time())
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:
                 return Outcome(

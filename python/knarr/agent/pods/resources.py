@@ -82,13 +82,28 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
         return bool(_amount(spec, "limits", name)) or all(_amount(c, "limits", name) for c in members)
 
     limits = pods.pod_total(spec, "limits")
-    cpu_limit = limits["cpu"] if limited("cpu") else 0
-    return Limits(
-        cpu_shares=shares(pods.pod_total(spec, "requests")["cpu"]),
-        cpu_quota=quota(cpu_limit),
-        cpu_period=QUOTA_PERIOD_US,
-        memory=min(limits["memory"], LIMIT_MAX) if limited("memory") else 0,
-    )
+    # An overhead does not lift a BestEffort pod above the others of its class.
+    request = 0 if qos_class(pod) == "BestEffort" else pods.pod_total(spec, "requests")["cpu"]
+    return _limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
+
+
+def sandbox_limits(pod: Mapping[str, Any]) -> Limits:
+    """The sum of what the containers have, without the overhead. Runtimes such as Kata size a virtual machine by it."""
+    spec = {key: value for key, value in pod["spec"].items() if key != "overhead"}
+    limits = pods.pod_total(spec, "limits")
+    return _limits(pods.pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
+
+
+def overhead_limits(pod: Mapping[str, Any]) -> Limits:
+    """What the pod's RuntimeClass adds for the sandbox itself."""
+    if not (overhead := pod["spec"].get("overhead")):
+        return Limits()
+    cpu = milli(amount(overhead, "cpu"))
+    return _limits(cpu, cpu, whole(amount(overhead, "memory")))
+
+
+def _limits(request_millicores: int, limit_millicores: int, memory: int) -> Limits:
+    return Limits(shares(request_millicores), quota(limit_millicores), QUOTA_PERIOD_US, min(memory, LIMIT_MAX))
 
 
 def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int) -> int:
@@ -109,8 +124,8 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
         return BESTEFFORT_OOM_SCORE - 1 if value == BESTEFFORT_OOM_SCORE else value
 
     if is_sidecar(container):
-        # A sidecar must not be killed earlier than the containers it serves.
-        return min(score(container), *(score(c) for c in pod["spec"]["containers"]))
+        # A sidecar must not be the first of its pod to be killed.
+        return min(score(container), max(map(score, spec["containers"])))
     return score(container)
 
 

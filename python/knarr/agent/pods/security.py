@@ -38,6 +38,16 @@ def namespaces(pod: Mapping[str, Any]) -> Namespaces:
     )
 
 
+def sysctls(pod: Mapping[str, Any]) -> dict[str, str]:
+    """By their names with dots. If a name's first separator is a slash, its dots belong to a part such as `eth0.100`,
+    and the two characters swap."""
+    values = {}
+    for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
+        name = sysctl["name"]
+        values[name.translate(str.maketrans("./", "/.")) if "/" in name.partition(".")[0] else name] = sysctl["value"]
+    return values
+
+
 def seccomp(profile: Mapping[str, Any] | None) -> str:
     """Unconfined is Kubernetes' default if no profile is set."""
     kind = (profile or {}).get("type", "Unconfined")

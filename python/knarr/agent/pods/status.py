@@ -140,7 +140,7 @@ def container_status(
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
     failure = observed.failures.get(name)
     ended = (pod.get("status") or {}).get("phase") in ENDED
-    if failure is not None and not ended and should_restart(pod, container, newest):
+    if failure is not None and not ended and (should_restart(pod, container, newest) or name in observed.restarting):
         if "terminated" in status["state"]:
             status["lastState"] = status["state"]
         status["state"] = {"waiting": {"reason": failure.reason, "message": failure.message}}
@@ -149,11 +149,11 @@ def container_status(
         recursive = json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else []
         status["volumeMounts"] = [_mount_status(m, m["mountPath"] in recursive) for m in mounts]
     resources = container.get("resources") or {}
-    if resources or any(c.get("resources") for c in spec["containers"]):
+    if "containerID" in status:
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
         status["resources"] = resources if applied is None else applied
-    if resources.get("requests"):
-        status["allocatedResources"] = resources["requests"]
+        if resources.get("requests"):
+            status["allocatedResources"] = resources["requests"]
     return status
 
 
@@ -322,14 +322,11 @@ def merge_conditions(
         previous = before.get(condition["type"], {})
         same = previous.get("status") == condition["status"]
         if condition["type"] == "PodScheduled" and same:
-            # Set by the scheduler or the binding; keep its text.
-            merged.append(dict(previous))
-            continue
-        entry = {
-            **condition,
-            "lastProbeTime": None,
-            "lastTransitionTime": previous["lastTransitionTime"] if same else now,
-        }
+            entry = dict(previous)  # set by the scheduler or the binding; keep its text
+        else:
+            since = previous["lastTransitionTime"] if same else now
+            probed = since if condition["type"] in RESIZE else None
+            entry = {**condition, "lastProbeTime": probed, "lastTransitionTime": since}
         if generation is not None:
             entry["observedGeneration"] = generation
         merged.append(entry)
@@ -364,10 +361,16 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     init = entries(spec.get("initContainers") or (), "initContainerStatuses", True)
     main = entries(spec["containers"], "containerStatuses", False)
     ephemeral = entries(spec.get("ephemeralContainers") or (), "ephemeralContainerStatuses", False)
+    for entry in ephemeral:  # they have no probes, and are never ready
+        entry["ready"] = False
+        del entry["started"]
     # A request to end the pod comes too late if it has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (deleting(pod) or rejection is not None) and not observed.any_running()
     which = phase(pod, init, main, terminal)
+    if which in ENDED and not (terminal or observed.cleaned) and any(s["name"] in observed.restarting for s in main):
+        # It was stopped for a restart, so its exit code does not end the pod.
+        which = "Running"
     if old.get("phase") in ENDED:
         # A pod that has ended keeps its phase, even if its records are gone.
         which = old["phase"]
@@ -412,7 +415,8 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     if which == "Failed" and not observed.containers and not observed.sandboxes and not old.get("containerStatuses"):
         # It was rejected, perhaps by an earlier run of the agent. A waiting container would hide the reason.
         status["qosClass"] = qos_class(pod)
-        return {k: status[k] for k in status if k not in ("podIP", "podIPs")}
+        status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED]
+        return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
     if which in ENDED and not observed.any_running():
         _terminate_waiting(init, main)
     if init:

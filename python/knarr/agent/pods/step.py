@@ -336,7 +336,7 @@ def _why_kill(
     probe = observed.probes.get(current.id)
     grace, reason = grace_seconds(pod), ""
     title = "Init container" if is_sidecar(container) else "Container"
-    restarts = is_sidecar(container) or pod["spec"].get("restartPolicy", "Always") != "Never"
+    restarts = pod["spec"].get("restartPolicy", "Always") != "Never"
     if current.annotations.get(CONTAINER_HASH, container_hash(container)) != container_hash(container):
         message, restarts = f"{title} {name} definition changed", True
     elif probe is not None and probe.failed:
@@ -345,7 +345,9 @@ def _why_kill(
         grace = grace if own is None else int(own)
     else:
         return None
-    return KillContainer(current.id, name, grace, f"{message}, will be restarted" if restarts else message, reason)
+    if restarts and not is_sidecar(container):  # a sidecar restarts in any case
+        message += ", will be restarted"
+    return KillContainer(current.id, name, grace, message, reason)
 
 
 def _start(

@@ -177,6 +177,7 @@ class SandboxSpec:
     sysctls: Mapping[str, str] = field(default_factory=dict)
     limits: Limits = Limits()
     runtime_handler: str = ""
+    overhead: Limits = Limits()
 
 
 @earlier_order(

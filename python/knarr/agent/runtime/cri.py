@@ -427,6 +427,7 @@ def sandbox_config(spec: SandboxSpec) -> Any:
                 selinux_options=_selinux(security),
             ),
             sysctls=dict(spec.sysctls),
+            overhead=_resources(spec.overhead),
             resources=_resources(spec.limits),
         ),
     )
