@@ -9,6 +9,8 @@
 #       an aggregated API server; always built from the Go module
 #   victoria-logs, fluentforward
 #       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
+#   csi-mock, csi-lib, csi-node-driver-registrar
+#       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/.."
@@ -36,6 +38,9 @@ sample-apiserver) go_package=k8s.io/$name ;;
 metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
 victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
 fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
+csi-mock) go_package=. ;;
+csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
+csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
 
@@ -45,6 +50,8 @@ kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
 metrics-server) project=$name version=${2:-0.8.1} ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
+csi-lib) project=$name version=${2:-0.12.0} ;;
+csi-node-driver-registrar) project=$name version=${2:-1.3.1-0.20261123145223-94d9281501c9} ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
 esac
 conda_version=$version

@@ -12,6 +12,7 @@ from bench import main as benchmarks
 GENERATORS = {
     "schema": ("tools.gen_schema", "the tables of Kubernetes' API types, from its Go sources"),
     "cri": ("tools.gen_cri", "the messages of the container runtime interface, from proto/"),
+    "csi": ("tools.gen_csi", "the messages of CSI drivers and their registration"),
     "containerd": ("tools.gen_containerd", "the client of containerd's API, from proto/containerd/"),
     "natives": ("tools.gen_natives", "the list of the kinds' Rust files"),
     "names": ("tools.gen_names", "what Kubernetes' tables say of each kind: names, scope, verbs, columns"),

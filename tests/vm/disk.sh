@@ -5,6 +5,7 @@ set -eu
 out=$1
 root=$out/root
 system=linux-image-amd64,systemd-sysv,systemd-resolved,udev,dbus,libpam-systemd,apparmor,ufw,openssh-server,e2fsprogs,procps
+system=$system,nfs-common,nfs-kernel-server
 # The guest cannot download anything, so it comes with what knarr's package depends on.
 runtimes=python3,containerd,runc,containernetworking-plugins,nftables,iptables,iproute2,kmod,tzdata,ca-certificates,docker.io,docker-cli
 

@@ -161,6 +161,21 @@ def test_a_container_above_its_memory_limit_is_killed(cluster):
         cluster.ok("delete", "pod/greedy")
 
 
+def test_nfs_volumes_are_shared_and_keep_their_data(guest, cluster):
+    guest.ok("mkdir -p /srv/export; systemctl start nfs-server; exportfs -o rw,no_root_squash 127.0.0.1:/srv/export")
+    manifest = str(HERE / "nfs.yaml")
+    cluster.ok("create", "-f", manifest)
+    try:
+        wait(lambda: in_pod(cluster, "nfs-writer", "echo shared >/data/file; echo done"))
+        assert wait(lambda: in_pod(cluster, "nfs-reader", "cat /data/file")) == "shared\n"
+        assert "Read-only" in cluster.fails("exec", "nfs-reader", "--", "touch", "/data/file")
+        assert "noexec" in guest.ok("grep 'kubernetes.io~nfs/export ' /proc/mounts")
+    finally:
+        cluster.ok("delete", "-f", manifest, timeout=TIMEOUT_SECONDS)
+    assert "kubernetes.io~nfs" not in guest.ok("cat /proc/mounts")
+    assert guest.ok("cat /srv/export/file") == "shared\n"
+
+
 def test_an_upgrade_restarts_the_unit_and_leaves_pods_running(guest, cluster):
     before = ready_containers(cluster)
     invocation = guest.ok("systemctl show -p InvocationID knarr")

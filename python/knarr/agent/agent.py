@@ -55,6 +55,7 @@ from .server.dispatch import NodeApi
 from .server.handlers import Handlers
 from .server.logs import rotate
 from .volumes import in_disk_thread, teardown
+from .volumes.csi.manager import CsiManager
 
 if TYPE_CHECKING:
     from .node.networking import Networking
@@ -139,6 +140,7 @@ class Agent:
         if self._cgroups is not None:
             await self._start_qos(self._cgroups)
         self._pleg = Pleg(self.runtime, instance_id(config), lambda: self.workers, self._orphan)
+        self.csi = CsiManager(self._client, config.node_name, kubelet_directories.root(config), config.pods_dir)
         self._shared = Shared(
             runtime=self.runtime,
             client=self._client,
@@ -158,6 +160,7 @@ class Agent:
             volumes_dir=config.volumes_dir.resolve(),
             logs=self.logs,
             mounts=real,
+            csi=self.csi,
         )
         self.keeper = Housekeeper(
             self.runtime,
@@ -185,6 +188,7 @@ class Agent:
             config.volumes_dir,
         )
         self.handlers.search_logs = self._searches.search
+        self.handlers.volume_statistics = lambda: {uid: w.volume_statistics() for uid, w in self.workers.items()}
         self.handlers.cgroups = self._shared.cgroups
         self.handlers.read_node = lambda: self._client.get(NODES, config.node_name)
         self._api = NodeApi(config, self.handlers, Access(self._client, config.node_name))
@@ -197,6 +201,7 @@ class Agent:
     async def __aexit__(self, *_: object) -> None:
         await self._api.close()
         await self._tasks.close()
+        await self.csi.close()
         self._searches.close()
         await self.logs.close()
         await self.objects.close()
@@ -226,6 +231,10 @@ class Agent:
         self.recorder.node("Normal", "Starting", "Starting kubelet.")
         await self._wait_for("the API server to list the Services", self._service_informer.synced.wait())
         network = self._create_network()
+        if self.config.real:
+            self.csi.seen(self.node.node)
+            supervise("csi-drivers", self.csi.run_registration, critical=False)
+            supervise("volumes-in-use", self.csi.run_reports, critical=False)
         supervise("pod-watch", self._pods.run)
         await self._wait_for("the API server to list the node's pods", self._pods.synced.wait())
         if network is not None:
@@ -377,6 +386,7 @@ class Agent:
                 self.node.gone()
                 return
             self.node.seen(node)
+            self.csi.seen(node)
             self._node_changed.set()
 
         name = f"metadata.name={self.config.node_name}"
@@ -529,6 +539,9 @@ class Agent:
 
     async def _remove_folder(self, uid: str) -> None:
         await self.logs.remove_pod(uid)
+        if self.csi.has_volumes(uid):  # their driver may not have started yet
+            self._supervise(f"orphan/{uid}/volumes", partial(self._release_volumes, uid), critical=False)
+            return
         try:
             await in_disk_thread(partial(teardown, self.config.pods_dir / uid, self._shared.mounts))
             if self._cgroups is not None:
@@ -537,6 +550,10 @@ class Agent:
                     await asyncio.to_thread(self._cgroups.remove, path, True)
         except OSError as error:
             log.warning("could not remove a pod's directory or cgroup: uid=%s error=%s", uid, error)
+
+    async def _release_volumes(self, uid: str) -> None:
+        await self.csi.release(uid)
+        await self._remove_folder(uid)
 
     # Logs
 

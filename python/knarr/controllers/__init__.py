@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from knarr.controllers.runtime.declare import Controller
 
 NAMES = (
+    "attach_detach",
     "certificate_signing",
     "clusterrole_aggregation",
     "cronjob",

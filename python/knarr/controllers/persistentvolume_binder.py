@@ -9,6 +9,7 @@ claim. Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, Final
@@ -31,9 +32,11 @@ from knarr.controllers._storage.rows import (
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, format_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import Itself
+from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.kits.quantity import amount, quantity
 
 _OLD_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
+_PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _NONE: Final = "kubernetes.io/no-provisioner"
 
 
@@ -136,9 +139,21 @@ def _bind(plan: Plan, claim: Claim, volume: Volume, now: datetime) -> None:
     if annotations:
         body = {"metadata": {"annotations": annotations}, "spec": {"volumeName": volume.name}}
         plan.writes.append(Write("patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, group=2))
-    if claim.phase != "Bound" or claim.capacity != volume.get("capacity"):
-        status = {"phase": "Bound", "accessModes": volume.get("accessModes"), "capacity": volume.get("capacity")}
-        plan.writes.append(_claim_status(claim, status, group=3))
+    # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
+    if claim.phase != "Bound" or (claim.capacity != volume.get("capacity") and not volume.get("csi")):
+        plan.writes.append(_claim_status(claim, _bound_status(claim, volume), group=3))
+    elif volume.get("csi") and amount(claim.requests, "storage") > amount(volume.get("capacity"), "storage"):
+        plan.events.append(_event(claim, "ExternalExpanding", "waiting for an external controller to expand this PVC"))
+
+
+def _bound_status(claim: Claim, volume: Volume) -> Object:
+    status = {"phase": "Bound", "accessModes": volume.get("accessModes"), "capacity": volume.get("capacity")}
+    with suppress(ValueError):  # the annotation may have any text
+        if volume.says(_PRE_RESIZE_CAPACITY) and quantity(volume.says(_PRE_RESIZE_CAPACITY)) > 0:
+            status["capacity"] = {"storage": volume.says(_PRE_RESIZE_CAPACITY)}
+    if claim.phase == "Pending" and volume.get("volumeAttributesClassName"):
+        status["currentVolumeAttributesClassName"] = volume.get("volumeAttributesClassName")
+    return status
 
 
 def _volume(views: Views, plan: Plan, volume: Volume, now: datetime) -> None:
@@ -180,7 +195,7 @@ def _reclaim(plan: Plan, volume: Volume, now: datetime) -> None:
     policy = volume.get("persistentVolumeReclaimPolicy")
     if policy == "Recycle":
         reason, text = "VolumeFailedRecycle", "No recycler plugin found for the volume!"
-    elif policy == "Delete" and not volume.says(PROVISIONED_BY):
+    elif policy == "Delete" and not volume.says(PROVISIONED_BY) and not volume.get("csi"):
         reason = "VolumeFailedDelete"
         text = f'error getting deleter volume plugin for volume "{volume.name}": no deletable volume plugin matched'
     else:
@@ -212,7 +227,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(CLAIMS, Claim, (Itself(),), indexes=("status.phase",)),
         Watch(VOLUMES, Volume, (Itself(),), indexes=("spec.claimRef.name",), labels=True),
-        Watch(STORAGE_CLASSES, Class),
+        Watch(STORAGE_CLASSES, Class, (Every(Claim),)),
         Watch(NODES, Node),
     ),
     writes=(

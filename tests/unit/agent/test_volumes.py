@@ -114,7 +114,7 @@ def test_files(tmp_path: Path, plugin: str, volume: dict[str, Any], expected: di
         ),
         ({"configMap": {"name": "m", "items": [{"key": "a", "path": "../z"}]}}, "invalid path"),
         ({"hostPath": {"path": "/proc/version", "type": "Directory"}}, "is not a directory"),
-        ({"nfs": {}}, "no volume plugin matched: nfs"),
+        ({"iscsi": {}}, "no volume plugin matched: iscsi"),
     ],
 )
 def test_errors(tmp_path: Path, volume: dict[str, Any], message: str) -> None:
@@ -283,7 +283,7 @@ def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.M
         "new": {"local": {"path": str(tmp_path / "own" / "pvc-1")}, "accessModes": ["ReadWriteOnce"]},
         "old": {"hostPath": {"path": str(data)}},
         "gone": {"local": {"path": str(tmp_path / "elsewhere")}},
-        "far": {"nfs": {"server": "s", "path": "/"}, "claimRef": {}},
+        "far": {"iscsi": {"targetPortal": "s"}, "claimRef": {}},
         "raw": {"local": {"path": str(data)}, "volumeMode": "Block"},
     }
     monkeypatch.setitem(globals(), "VOLUMES", bound)
@@ -292,8 +292,8 @@ def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.M
     volumes, errors = setup(context(tmp_path, Sources(), *wanted))
     assert errors == {
         "gone": f'local volume "pv-gone": path "{tmp_path}/elsewhere" does not exist',
-        "far": "no volume plugin matched: nfs",
-        "raw": 'claim "raw": block volumes are not supported',
+        "far": "no volume plugin matched: iscsi",
+        "raw": 'claim "raw": block volumes need a CSI driver',
         "free": "PVC ns/free: it is not bound, or it is being deleted",
     }
     mounts = [{"name": name, "mountPath": f"/{name}"} for name in ("new", "old")]
@@ -308,7 +308,7 @@ def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.M
 def test_a_hollow_pod_takes_any_volume_but_waits_for_its_claims(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setitem(globals(), "VOLUMES", {"far": {"nfs": {"server": "s", "path": "/"}}})
+    monkeypatch.setitem(globals(), "VOLUMES", {"far": {"iscsi": {"targetPortal": "s"}}})
     wanted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in ("far", "free")]
     made = context(tmp_path, Sources(), {"name": "n", "nfs": {"server": "s", "path": "/"}}, *wanted)
     _, errors = setup(dataclasses.replace(made, files=False))
@@ -497,5 +497,5 @@ def test_fs_group_is_not_applied_to_a_claim_that_another_pod_runs_with(
 
 def test_a_container_does_not_start_without_its_block_device(tmp_path: Path) -> None:
     volumes, _ = setup(context(tmp_path, SOURCES))
-    with pytest.raises(ConfigError, match='volume "v" is in volumeDevices'):
-        volumes.container_mounts({"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]}, SOURCES)
+    with pytest.raises(ConfigError, match='cannot find volume "v" to pass into container "c"'):
+        volumes.container_devices({"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]})

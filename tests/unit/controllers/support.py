@@ -92,6 +92,10 @@ class World:
                 return item
         if question.path.endswith("/pods"):
             return {"items": [pod for pod in self.of(PODS) if question.path == PODS.path(pod["metadata"]["namespace"])]}
+        if "/volumeattachments?labelSelector=" in question.path:
+            label = tuple(question.path.partition("=")[2].split("%3D"))
+            items = (item for (resource, _, _), item in self.objects.items() if resource.plural == "volumeattachments")
+            return {"items": [item for item in items if label in item["metadata"].get("labels", {}).items()]}
         return NotFound(404, "NotFound", question.path)
 
     def step(self, controller: str, key: str, fails: Any = None) -> Plan:

@@ -3,7 +3,7 @@
     /var/log/pods             what containers write     (bind mount of the agent's folder)
     /var/log/containers       POD_NAMESPACE_CONTAINER-ID.log, links into /var/log/pods
     /var/lib/kubelet/pods     volumes by pod            (bind mount)
-    /var/lib/kubelet/...      device-plugins, plugins, plugins_registry: empty, nobody answers there
+    /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins: unused
     /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
 
 A machine has only one of each, so only the cluster in the default data directory provides them. Folders that contain
@@ -35,6 +35,8 @@ RECORD = Path("/run/knarr-host-paths")
 """The data directory that they belong to. Like the mounts, it is gone after a reboot."""
 FOREIGN = Path("/run/knarr-host-paths.foreign")
 """The places that were in use by others, one on each line. They may be mounts too, and must not be removed."""
+SHARED = Path("/run/knarr-host-paths.shared")
+"""Exists if KUBELET was mounted on itself."""
 NAME_BYTES_MAX = 255
 
 
@@ -57,6 +59,14 @@ def owned(config: AgentConfig) -> bool:
     return RECORD.exists() and RECORD.read_text() == str(config.data_dir)
 
 
+def root(config: AgentConfig) -> Path:
+    """The directory with `pods`, `plugins` and `plugins_registry`, as CSI drivers know it."""
+    with contextlib.suppress(OSError):
+        if owned(config) and (KUBELET / "pods").samefile(config.pods_dir):
+            return KUBELET
+    return config.pods_dir.parent.resolve()
+
+
 def make(config: AgentConfig) -> None:
     """Create the folders that are free. Repeating it is harmless."""
     if owned(config):
@@ -71,6 +81,8 @@ def make(config: AgentConfig) -> None:
     write_atomic(RECORD, bytes(config.data_dir))
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
         folder.mkdir(parents=True, exist_ok=True)
+    if KUBELET / "pods" not in foreign:
+        _share(KUBELET)
     for place, folder in wanted(config).items():
         if place in foreign:
             log.warning("host path left alone, it is somebody else's: path=%s", place)
@@ -78,6 +90,18 @@ def make(config: AgentConfig) -> None:
         place.mkdir(parents=True, exist_ok=True)
         folder.mkdir(parents=True, exist_ok=True)
         mounts.mount(str(folder), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
+        if place.parent == KUBELET:
+            _share(place)
+
+
+def _share(place: Path) -> None:
+    """CSI drivers mount volumes from inside their containers. Only systemd makes all mounts shared."""
+    if mounts.is_shared(place):
+        return
+    if not mounts.is_mounted(place):
+        SHARED.touch()
+        mounts.mount(str(place), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
+    mounts.mount("none", str(place), flags=mounts.MS_SHARED)
 
 
 def remove(config: AgentConfig) -> None:
@@ -85,6 +109,9 @@ def remove(config: AgentConfig) -> None:
     if not owned(config):
         return
     foreign = FOREIGN.read_text().splitlines() if FOREIGN.exists() else []
+    if SHARED.exists() and mounts.is_mounted(KUBELET):
+        mounts.unmount(str(KUBELET))
+    SHARED.unlink(missing_ok=True)
     # All possible mounts, whatever the configuration was.
     for place in (place for place in PLACES if str(place) not in foreign):
         if str(place) in mounts.mount_points(place):

@@ -62,6 +62,17 @@ def is_shared(path: Path) -> bool:
     return any(row[0] == number and any(field.startswith("shared:") for field in row[6:]) for row in mount_table())
 
 
+def has_selinux_labels(path: Path) -> bool:
+    """Whether the file system at the path can store them. Raises OSError."""
+    number = mount_id(path)
+    return any(row[0] == number and "seclabel" in row[-1].split(",") for row in mount_table())
+
+
+def is_mounted(path: Path) -> bool:
+    """Unlike `Path.is_mount`, this sees bind mounts and does not touch a file system whose server may be gone."""
+    return str(path.parent.resolve() / path.name) in mount_points(path.parent)
+
+
 def mount_points(below: Path) -> list[str]:
     """The mount points at or below a folder, deepest first."""
     prefix = str(below.resolve())

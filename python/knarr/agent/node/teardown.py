@@ -18,6 +18,7 @@ from ..images import registries
 from ..log_store.collector import collect_last_lines
 from ..pods.podspec import AGENT
 from ..runtime import Runtime, RuntimeCallError, Sandbox
+from ..volumes.csi import records
 from . import leftovers
 
 log = logging.getLogger(__name__)
@@ -107,6 +108,7 @@ async def end_sandboxes(
 
 def remove_folders(config: AgentConfig) -> None:
     """Unmount everything that is mounted for pods, and remove files that only running pods need."""
+    records.unmount_all(kubelet_directories.root(config))
     kubelet_directories.remove(config)
     own = Containerd(config)
     for folder in (config.pods_dir, own.dir):

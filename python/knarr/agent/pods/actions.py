@@ -106,9 +106,13 @@ class PodActions:
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         warn = partial(self._tell, "Warning")
-        return Context(
+        context = Context(
             self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn, self._shares_claim
         )
+        return replace(context, inform=partial(self._tell, "Normal"), csi=shared.csi)
+
+    async def volume_statistics(self) -> list[dict[str, Any]]:
+        return [] if self._cleaned else await self._volumes.statistics()
 
     def _shares_claim(self, claim: str) -> bool:
         """Whether another running pod has this claim. One that is being deleted leaves the volume to its successor."""

@@ -93,6 +93,7 @@ class ContainerStarter:
         try:
             mounts = await self._mounts(pod, container, sandbox, attempt, facts)
             spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
+            spec = replace(spec, block_volumes=self._volumes.container_devices(container))
             security = with_groups(spec.security, self._volumes.groups())
             spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
             if facts.real:

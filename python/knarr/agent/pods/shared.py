@@ -15,6 +15,7 @@ from ..host.cgroups import Cgroups
 from ..images.pull import Images
 from ..log_store.collector import LogCollector
 from ..runtime import Runtime
+from ..volumes.csi.manager import CsiManager
 from .pleg import Worker
 from .podspec import NodeFacts
 from .referenced_objects import Objects, Tokens
@@ -44,6 +45,7 @@ class Shared:
     volumes_dir: Path
     logs: LogCollector
     mounts: bool = True
+    csi: CsiManager | None = None
     clock: Callable[[], float] = time.time
     secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""

@@ -22,6 +22,7 @@ __all__ = [
     "ContainerSpec",
     "ContainerState",
     "ContainerStats",
+    "Device",
     "ExecResult",
     "Filesystem",
     "Image",
@@ -158,6 +159,15 @@ class Mount:
 
 
 @dataclass(frozen=True)
+class Device:
+    """permissions: those of "r" (read), "w" (write) and "m" (mknod) that the container has."""
+
+    container_path: str
+    host_path: str
+    permissions: str = "rwm"
+
+
+@dataclass(frozen=True)
 class SandboxSpec:
     name: str
     namespace: str
@@ -209,6 +219,11 @@ class ContainerSpec:
     limits: Limits = Limits()
     security: Security = Security()
     namespaces: Namespaces = Namespaces()
+    block_volumes: tuple[Device, ...] = ()
+
+    @property
+    def all_devices(self) -> tuple[Device, ...]:
+        return (*(Device(path, path) for path in self.devices), *self.block_volumes)
 
 
 @dataclass(frozen=True)

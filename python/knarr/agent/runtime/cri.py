@@ -454,7 +454,10 @@ def container_config(spec: ContainerSpec) -> Any:
             )
             for m in spec.mounts
         ],
-        devices=[pb.Device(container_path=d, host_path=d, permissions="rwm") for d in spec.devices],
+        devices=[
+            pb.Device(container_path=d.container_path, host_path=d.host_path, permissions=d.permissions)
+            for d in spec.all_devices
+        ],
         labels=dict(spec.labels),
         annotations=dict(spec.annotations),
         log_path=spec.log_path,

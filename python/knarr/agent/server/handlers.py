@@ -101,6 +101,7 @@ class Handlers:
         self._started = time.time()
         self.cgroups: Cgroups | None = None
         self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
+        self.volume_statistics: Callable[[], Mapping[str, Awaitable[list[dict[str, Any]]]]] = dict  # by pod uid
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
         self.search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None
 
@@ -129,7 +130,9 @@ class Handlers:
                 items = [{k: v for k, v in p.pod.items() if k not in ("kind", "apiVersion")} for p in self._pods()]
                 return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
             case ["metrics"]:
-                return _metrics("".join(f"{name} {value!r}\n" for name, value in sorted(self._counters().items())))
+                counters = "".join(f"{name} {value!r}\n" for name, value in sorted(self._counters().items()))
+                volumes = metrics.text(metrics.volumes(await self._volume_usage()))
+                return _metrics(counters + volumes.lstrip())
             case ["metrics", "resource"]:
                 pods = await self._usage()
                 return _metrics(metrics.text(metrics.resource(self._node(pods), pods)))
@@ -140,6 +143,8 @@ class Handlers:
                 return _metrics(metrics.text(metrics.probes(self._probe_counts())))
             case ["stats", "summary"]:
                 pods = await self._usage(details=True)
+                usage = await self._volume_usage()
+                pods = [replace(pod, volumes=usage.get(pod.pod["metadata"]["uid"], ())) for pod in pods]
                 return _json(metrics.summary(self._node(pods), pods))
             case ["containerLogs", namespace, pod, container]:
                 return self._logs(self._pod(namespace, pod), container, query)
@@ -156,6 +161,10 @@ class Handlers:
             case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
                 return await self._forward(self._pod(namespace, pod, rest[0] if rest else ""), query)
         return _text(404, "404 page not found\n")
+
+    async def _volume_usage(self) -> dict[str, list[dict[str, Any]]]:
+        pending = self.volume_statistics()
+        return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
     async def _remove_volume(self, name: str) -> Whole:
         """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""

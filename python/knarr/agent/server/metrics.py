@@ -18,6 +18,14 @@ from ..pods.podspec import every_container
 from ..runtime import Container, ContainerStats
 
 Labels = Mapping[str, str]
+_VOLUME_METRICS = {
+    "available_bytes": "availableBytes",
+    "capacity_bytes": "capacityBytes",
+    "used_bytes": "usedBytes",
+    "inodes": "inodes",
+    "inodes_free": "inodesFree",
+    "inodes_used": "inodesUsed",
+}
 
 
 class Sample(NamedTuple):
@@ -37,7 +45,8 @@ class Family(NamedTuple):
 
 @dataclass(frozen=True)
 class PodUsage:
-    """accounts: by container id; interfaces: none for pods in the host's network. sandbox: its id."""
+    """accounts: by container id; interfaces: none for pods in the host's network. sandbox: its id. volumes:
+    entries of the stats summary."""
 
     pod: Mapping[str, Any]
     containers: Sequence[tuple[Container, ContainerStats]]
@@ -45,6 +54,7 @@ class PodUsage:
     cgroup: str = ""
     accounts: Mapping[str, Accounts] = field(default_factory=dict)
     interfaces: Sequence[Interface] = ()
+    volumes: Sequence[Mapping[str, Any]] = ()
 
     @property
     def labels(self) -> dict[str, str]:
@@ -206,6 +216,25 @@ def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
     return [Family("prober_probe_total", "counter", words, samples)]
 
 
+def volumes(by_pod: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Family]:
+    """The claims' part of /metrics, from entries of the stats summary. A claim with several pods appears once."""
+    entries = (entry for pod in by_pod.values() for entry in pod if "pvcRef" in entry)
+    claims = {(entry["pvcRef"]["namespace"], entry["pvcRef"]["name"]): entry for entry in entries}
+    return [
+        Family(
+            f"kubelet_volume_stats_{name}",
+            "gauge",
+            f"The volume's {name.replace('_', ' ')}",
+            [
+                Sample({"namespace": namespace, "persistentvolumeclaim": claim}, entry[key])
+                for (namespace, claim), entry in sorted(claims.items())
+                if key in entry
+            ],
+        )
+        for name, key in _VOLUME_METRICS.items()
+    ]
+
+
 def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
     """/stats/summary."""
     now = timestamp(node.at)
@@ -246,6 +275,8 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
         "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": sum(s.rss for _, s in pod.containers)},
         "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
     }
+    if pod.volumes:
+        told["volume"] = [{"time": at, **volume} for volume in pod.volumes]
     if pod.interfaces:
         counted = [
             {

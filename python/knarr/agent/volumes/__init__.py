@@ -18,14 +18,16 @@ from ..host import mounts
 from ..pods.env import ConfigError, Sources
 from ..pods.podspec import every_container
 from ..pods.podspec import subpath as wanted_subpath
-from ..runtime import Mount
+from ..runtime import Device, Mount
 from . import nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
+from .csi.volume import CsiVolume
 from .disk_queue import DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
+from .nfs import Nfs
 
 __all__ = [
     "Context",
@@ -56,6 +58,10 @@ def make(volume: Mapping[str, Any], context: Context) -> Volume:
     # A hollow pod reads no files, so every volume counts as ready.
     if "emptyDir" in volume or len(volume) == 1 or not context.files:
         return EmptyDir(name, volume.get("emptyDir") or {}, context)
+    if "csi" in volume:
+        return CsiVolume.inline(name, volume["csi"], context)
+    if "nfs" in volume:
+        return Nfs(name, volume["nfs"], (), bool(volume["nfs"].get("readOnly")), context)
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
 
 
@@ -109,7 +115,21 @@ class PodVolumes:
 
     async def teardown(self) -> None:
         """Unmount and remove the pod's directory, after the work that has begun there. Raises OSError."""
-        await self.disk.run(lambda: teardown(self._context.pod_dir, self._context.mounts))
+        context = self._context
+        if context.csi is not None and context.csi.has_volumes(uid := context.pod["metadata"]["uid"]):
+            await self.disk.run(lambda: None)
+            try:
+                await context.csi.release(uid)
+            except (VolumeError, OSError) as error:
+                context.warn("FailedUnmount", f"UnmountVolume.TearDown failed: {error}")
+                raise OSError(str(error)) from None
+        await self.disk.run(lambda: teardown(context.pod_dir, context.mounts))
+
+    async def statistics(self) -> list[dict[str, Any]]:
+        """The entries of the stats summary for those volumes that a driver measures, without their time."""
+        measurable = {name: each for name, each in self._volumes.items() if isinstance(each, Claim | CsiVolume)}
+        results = await asyncio.gather(*(volume.statistics() for volume in measurable.values()))
+        return [{"name": name, **result} for name, result in zip(measurable, results, strict=True) if result]
 
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
@@ -136,13 +156,13 @@ class PodVolumes:
     ) -> tuple[Mount, ...]:
         """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
         Blocks. Raises ConfigError."""
-        if (devices := container.get("volumeDevices")) and self._context.files:
-            raise ConfigError(f'volume "{devices[0]["name"]}" is in volumeDevices, but block volumes are not supported')
         made = []
         for index, mount in enumerate(container.get("volumeMounts") or ()):
             if mount["name"] not in self._ready:
                 raise ConfigError(f'cannot find volume "{mount["name"]}" to mount into container "{container["name"]}"')
             volume = self._volumes[mount["name"]]
+            if isinstance(volume, Claim) and volume.is_block:
+                raise ConfigError(f"volume {mount['name']} has volumeMode Block, but is specified in volumeMounts")
             host = root = self._root(mount["name"])
             part = wanted_subpath(self._context.pod, container, mount, sources)
             if part:
@@ -165,6 +185,19 @@ class PodVolumes:
         made += others
         if self._context.files:
             self._create_mount_points(container, made)
+        return tuple(made)
+
+    def container_devices(self, container: Mapping[str, Any]) -> tuple[Device, ...]:
+        """The block volumes of a container. Raises ConfigError."""
+        made = []
+        for device in (container.get("volumeDevices") or ()) if self._context.files else ():
+            name = device["name"]
+            volume = self._volumes.get(name)
+            if name not in self._ready or not isinstance(volume, Claim):
+                raise ConfigError(f'cannot find volume "{name}" to pass into container "{container["name"]}"')
+            if not volume.is_block:
+                raise ConfigError(f"volume {name} has volumeMode Filesystem, but is specified in volumeDevices")
+            made.append(Device(device["devicePath"], str(volume.path), "r" if volume.read_only else "mrw"))
         return tuple(made)
 
     def _root(self, name: str) -> Path:

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from knarr._released import earlier_order
 
 from ..pods.env import Sources
+
+if TYPE_CHECKING:
+    from .csi.manager import CsiManager
 
 
 class VolumeError(Exception):
@@ -64,8 +67,8 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 @dataclass(frozen=True)
 class Context:
     """The inputs of a volume. sources(): the current objects. volumes_dir: where this node keeps its own volumes.
-    mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message): records an
-    Event. is_in_use(claim): whether another pod runs with it."""
+    mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message), inform:
+    record an Event. is_in_use(claim): whether another pod runs with it."""
 
     pod: Mapping[str, Any]
     pod_dir: Path
@@ -77,6 +80,8 @@ class Context:
     files: bool = True
     warn: Callable[[str, str], None] = lambda _reason, _message: None
     is_in_use: Callable[[str], bool] = lambda _claim: False
+    inform: Callable[[str, str], None] = lambda _reason, _message: None
+    csi: CsiManager | None = None
 
     @property
     def fs_group(self) -> int | None:

@@ -1,4 +1,5 @@
-"""persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to, if that is a path on this node.
+"""persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to: a path on this node, or a CSI or
+NFS volume.
 
 A folder below the agent's own `volumes` is created at its first use; the class `local-path` keeps its volumes there.
 """
@@ -16,8 +17,10 @@ from knarr.kits import tree
 
 from ..pods.security import UID_MAX
 from .base import Budget, Context, VolumeError
+from .csi.volume import CsiVolume
 from .host_path import HostPath
-from .ownership import is_owned, own
+from .nfs import Nfs
+from .ownership import own_persistent
 
 NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
@@ -38,6 +41,7 @@ class Claim:
     def __init__(self, name: str, read_only: bool, context: Context) -> None:
         self._name, self._context = name, context
         self._volume: Mapping[str, Any] = {}
+        self._remote: CsiVolume | Nfs | None = None
         self._ready = self._in_use = False
         self.path, self.read_only, self.managed = Path("/"), read_only, False
 
@@ -48,14 +52,20 @@ class Claim:
             if self._context.files and self._volume["spec"].keys() & {"hostPath", "local"}:
                 self._apply_mount_options()
             self._in_use = self._context.is_in_use(self._name)
+            self._remote = self._make_remote() if self._context.files else None
+        if self._remote is not None:
+            await self._remote.fetch(budget)
 
     def setup(self) -> None:
         if self._ready:
             return
         spec: Mapping[str, Any] = self._volume["spec"]
-        if spec.get("volumeMode") == "Block":
-            raise VolumeError(f'claim "{self._name}": block volumes are not supported')
-        if "hostPath" in spec:
+        if self.is_block and "csi" not in spec:
+            raise VolumeError(f'claim "{self._name}": block volumes need a CSI driver')
+        if self._remote is not None:
+            self._remote.setup()
+            self.path, self.managed = self._remote.path, self._remote.managed
+        elif "hostPath" in spec:
             source = HostPath(spec["hostPath"])
             source.setup()
             self.path = source.path
@@ -67,16 +77,37 @@ class Claim:
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
         self._ready = True
 
+    @property
+    def is_block(self) -> bool:
+        return bool(self._volume.get("spec", {}).get("volumeMode") == "Block")
+
+    async def statistics(self) -> dict[str, Any]:
+        """Its entry in the stats summary, without name and time; empty if there is nothing to measure."""
+        measured = await self._remote.statistics() if isinstance(self._remote, CsiVolume) else {}
+        reference = {"name": self._name, "namespace": self._context.pod["metadata"]["namespace"]}
+        return {**measured, "pvcRef": reference} if measured else {}
+
     def group(self) -> int | None:
         """The group that the PersistentVolume gives to the processes of its pods."""
         text = (self._volume.get("metadata", {}).get("annotations") or {}).get(GROUP_ANNOTATION, "")
         return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) <= UID_MAX else None
 
-    def _apply_mount_options(self) -> None:
-        metadata = self._volume["metadata"]
-        annotated = (metadata.get("annotations") or {}).get(OPTIONS_ANNOTATION)
+    def _make_remote(self) -> CsiVolume | Nfs | None:
+        name, spec = self._volume["metadata"]["name"], self._volume["spec"]
+        # A pod may name a claim twice, but it is mounted once.
+        uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
+        read_only = self.read_only and all(use.get("readOnly") for use in uses if use.get("claimName") == self._name)
+        if "csi" in spec:
+            return CsiVolume(name, spec, self._name, read_only, self._context)
+        return Nfs(name, spec["nfs"], self._mount_options(), read_only, self._context) if "nfs" in spec else None
+
+    def _mount_options(self) -> list[str]:
+        annotated = (self._volume["metadata"].get("annotations") or {}).get(OPTIONS_ANNOTATION)
         listed = annotated or ",".join(self._volume["spec"].get("mountOptions") or ())
-        options = {option.strip() for option in listed.split(",")} - {""}
+        return [option.strip() for option in listed.split(",") if option.strip()]
+
+    def _apply_mount_options(self) -> None:
+        metadata, options = self._volume["metadata"], set(self._mount_options())
         unsupported = ", ".join(sorted(each for each in options if each.partition("=")[0] in PROTECTIVE_OPTIONS))
         if unsupported and not self._context.has_started():
             raise VolumeError(
@@ -98,15 +129,10 @@ class Claim:
             raise VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{self.path}" does not exist')
         if self.read_only or self._in_use:
             return  # a reader or a second pod, such as a backup, must not change the files of a running database
-        root = self.path.resolve()
-        policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
-        # A restart of the agent must not change the modes that a running database has chosen.
-        root_suffices = policy == "OnRootMismatch" or context.has_started()
-        if not (root_suffices and is_owned(root, context.fs_group, self.read_only)):
-            own(root, context.fs_group, self.read_only)
+        own_persistent(self.path.resolve(), context)
 
     def renew_at(self) -> float:
-        return math.inf
+        return math.inf if self._remote is None else self._remote.renew_at()
 
     def usage_limit(self) -> int | None:
         return None

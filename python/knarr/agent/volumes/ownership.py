@@ -9,6 +9,8 @@ from pathlib import Path
 
 from knarr.kits import tree
 
+from .base import Context
+
 
 def own(path: Path, gid: int | None, read_only: bool) -> None:
     """The group may then read (and write) everything, and new files inherit it. The root changes last, so `is_owned`
@@ -19,6 +21,15 @@ def own(path: Path, gid: int | None, read_only: bool) -> None:
         with suppress(FileNotFoundError):
             _own_one(entry.name, entry.parent, gid, read_only)
     _own_one(path, None, gid, read_only)
+
+
+def own_persistent(root: Path, context: Context) -> None:
+    """Like `own`, for a writable volume that may have many files already. Raises OSError."""
+    policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
+    # A restart of the agent must not change the modes that a running database has chosen.
+    root_suffices = policy == "OnRootMismatch" or context.has_started()
+    if not (root_suffices and is_owned(root, context.fs_group, read_only=False)):
+        own(root, context.fs_group, read_only=False)
 
 
 def is_owned(path: Path, gid: int | None, read_only: bool) -> bool:

@@ -156,7 +156,8 @@ def container_document(
             ],
             "Binds": [_relabeled(mount) for mount in spec.mounts if mount.selinux_relabel],
             "Devices": [
-                {"PathOnHost": each, "PathInContainer": each, "CgroupPermissions": "rwm"} for each in spec.devices
+                {"PathOnHost": d.host_path, "PathInContainer": d.container_path, "CgroupPermissions": d.permissions}
+                for d in spec.all_devices
             ],
             "OomScoreAdj": max(spec.limits.oom_score_adj, machine.oom_score_least),
             "LogConfig": {

@@ -1,0 +1,1 @@
+"""Messages of CSI drivers and their registration, generated: see tools/gen_csi.py."""

@@ -1,0 +1,52 @@
+"""A CSI driver, as the node knows it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from ..base import VolumeError
+
+CALL_SECONDS = 120.0
+_UNCERTAIN = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
+
+
+class DriverError(VolumeError):
+    """A failed call. code: its gRPC status, such as NotFound."""
+
+    def __init__(self, code: str, details: str) -> None:
+        super().__init__(f"rpc error: code = {code} desc = {details}")
+        self.code = code
+
+    @property
+    def is_final(self) -> bool:
+        """If not, the driver may have done the work, or may still be doing it."""
+        return self.code not in _UNCERTAIN
+
+
+async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float = CALL_SECONDS) -> dict[str, Any]:
+    """Call a method of the .proto files in `_messages`. Raises DriverError."""
+    from . import grpc_calls
+
+    return await grpc_calls.call(socket, method, request, seconds)
+
+
+@dataclass(frozen=True)
+class Driver:
+    """node_id: its own name for this node. volumes_max: how many volumes it can attach here, 0 for any number."""
+
+    name: str
+    socket: Path
+    node_id: str
+    volumes_max: int = 0
+    topology: Mapping[str, str] = field(default_factory=dict)
+
+    async def call(self, method: str, **request: Any) -> dict[str, Any]:
+        return await call(self.socket, method, request)
+
+    async def capabilities(self) -> frozenset[str]:
+        """Not cached, because the driver can be replaced without a new registration."""
+        response = await self.call("NodeGetCapabilities")
+        return frozenset(each.get("rpc", {}).get("type") for each in response.get("capabilities", ()))

@@ -1,0 +1,108 @@
+"""Grows a mounted volume's file system after the driver's resizer has grown the volume, and updates the claim.
+
+    allocatedResourceStatuses: NodeResizePending --> NodeResizeInProgress --> none, and the new capacity
+                                                                          '-> NodeResizeInfeasible
+
+Older resizers set no such status; then only the capacities differ. Source:
+pkg/volume/util/operationexecutor/node_expander.go.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
+
+from knarr.client import Resource
+from knarr.kits.quantity import amount, whole
+
+from ...pods.observed import timestamp
+from ..base import Context, VolumeError
+from .driver import DriverError
+from .manager import CsiManager
+
+CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
+VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
+NOT_REQUIRED = "volume.kubernetes.io/node-expansion-not-required"
+_CONDITIONS = ("Resizing", "FileSystemResizePending", "ControllerResizeError", "NodeResizeError")
+_INFEASIBLE = ("InvalidArgument", "OutOfRange", "NotFound")
+
+
+class Expansion:
+    """claim, volume: their names."""
+
+    def __init__(self, manager: CsiManager, claim: str, volume: str, read_only: bool, context: Context) -> None:
+        self._manager, self._context = manager, context
+        self._claim, self._volume, self._read_only = claim, volume, read_only
+        self._size_bytes = 0  # on this node
+        self._rejected_online = False
+
+    async def run(self, expand: Callable[[int], Awaitable[None]]) -> None:
+        """expand(bytes): calls the driver. Raises ApiError, VolumeError."""
+        client = self._manager.client
+        claim = await client.get(CLAIMS, self._claim, self._context.pod["metadata"]["namespace"])
+        status = claim["status"]
+        reported = whole(amount(status.get("capacity"), "storage"))
+        self._size_bytes = self._size_bytes or reported
+        size = status.get("allocatedResources") or (await client.get(VOLUMES, self._volume))["spec"]["capacity"]
+        size_bytes = whole(amount(size, "storage"))
+        if size_bytes <= self._size_bytes or self._rejected_online or not _is_for_this_node(claim, size_bytes):
+            return
+        subject = f'for volume "{self._volume}"'
+        if self._read_only:
+            text = f"MountVolume.NodeExpandVolume failed {subject} requested read-only file system"
+            self._context.warn("FileSystemResizeFailed", text)
+            return
+        if _stage(claim) == "NodeResizePending":
+            claim = await self._update(claim, allocatedResourceStatuses={"storage": "NodeResizeInProgress"})
+        try:
+            await expand(size_bytes)
+        except DriverError as error:
+            await self._failed(claim, error)
+            return
+        if reported < size_bytes:
+            done = {"capacity": {"storage": size["storage"]}, "allocatedResourceStatuses": {"storage": None}}
+            await self._update(claim, conditions=_conditions_except(claim, *_CONDITIONS) or None, **done)
+        self._size_bytes = size_bytes
+        text = f"MountVolume.NodeExpandVolume succeeded {subject} {self._manager.node_name}"
+        self._context.inform("FileSystemResizeSuccessful", text)
+
+    async def _failed(self, claim: Mapping[str, Any], error: DriverError) -> None:
+        if error.is_final and _stage(claim):
+            condition = {
+                "type": "NodeResizeError",
+                "status": "True",
+                "lastTransitionTime": timestamp(time.time_ns()),
+                "message": f"failed to expand pvc with {error}",
+            }
+            stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE else _stage(claim)
+            conditions = [*_conditions_except(claim, "NodeResizeError"), condition]
+            await self._update(claim, conditions=conditions, allocatedResourceStatuses={"storage": stage})
+        if error.code != "FailedPrecondition":
+            raise VolumeError(f"NodeExpandVolume failed: {error}")
+        self._rejected_online = True  # the driver cannot expand a volume in use; the next pod tries again
+        self._context.warn("VolumeResizeFailed", f'NodeExpandVolume failed for volume "{self._volume}" : {error}')
+
+    async def _update(self, claim: Mapping[str, Any], **status: Any) -> dict[str, Any]:
+        metadata = claim["metadata"]
+        body = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
+        return await self._manager.client.patch(CLAIMS, self._claim, body, metadata["namespace"], subresource="status")
+
+
+def _stage(claim: Mapping[str, Any]) -> str:
+    return str((claim["status"].get("allocatedResourceStatuses") or {}).get("storage", ""))
+
+
+def _is_for_this_node(claim: Mapping[str, Any], size_bytes: int) -> bool:
+    status = claim["status"]
+    if _stage(claim):
+        return _stage(claim) in ("NodeResizePending", "NodeResizeInProgress")
+    if whole(amount(status.get("capacity"), "storage")) < size_bytes:
+        return not status.get("allocatedResources")
+    # Another node has finished first, but a shared volume is expanded on each of its nodes.
+    annotations = claim["metadata"].get("annotations") or {}
+    return "ReadWriteMany" in claim["spec"]["accessModes"] and NOT_REQUIRED not in annotations
+
+
+def _conditions_except(claim: Mapping[str, Any], *types: str) -> list[dict[str, Any]]:
+    return [condition for condition in claim["status"].get("conditions") or () if condition["type"] not in types]

@@ -1,0 +1,45 @@
+"""The gRPC calls to a driver. Requests and responses are dicts with the field names of the .proto files."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractContextManager
+from pathlib import Path
+from typing import Any
+
+import grpc.aio
+from google.protobuf.json_format import MessageToDict
+from google.protobuf.message_factory import GetMessageClass
+
+from knarr.kits import tree
+from knarr.kits.grpc import Service, code_name, unix_channel
+
+from ._messages import csi_pb2, plugin_registration_pb2
+from .driver import DriverError
+
+_SERVICES = (
+    csi_pb2.DESCRIPTOR.services_by_name["Node"],
+    plugin_registration_pb2.DESCRIPTOR.services_by_name["Registration"],
+)
+
+
+async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float) -> dict[str, Any]:
+    """Each call has its own connection, so a restarted driver is reached at once."""
+    service = next(each for each in _SERVICES if method in each.methods_by_name)
+    message = GetMessageClass(service.methods_by_name[method].input_type)(**request)
+    try:
+        with _opened(socket) as descriptor:
+            async with unix_channel(tree.descriptor_path(descriptor)) as channel:
+                response = await Service(channel, service, _translate).call(method, message, seconds)
+    except OSError as error:
+        raise DriverError("Unavailable", str(error)) from None
+    return MessageToDict(response, preserving_proto_field_name=True)
+
+
+def _opened(socket: Path) -> AbstractContextManager[int]:
+    """Connecting by descriptor works for any path. The address of a socket has at most 107 bytes."""
+    return tree.opened(socket.resolve())
+
+
+def _translate(error: grpc.aio.AioRpcError) -> DriverError:
+    return DriverError(code_name(error), error.details() or "")

@@ -1,0 +1,76 @@
+"""Tells the API which drivers a node has: in its CSINode, and in the Node's labels and annotation.
+
+Source: pkg/volume/csi/nodeinfomanager.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from knarr.client import NotFound, Resource
+from knarr.client.protocol import Client
+
+from ..base import VolumeError
+from .driver import Driver
+
+NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
+CSI_NODES = Resource("storage.k8s.io", "v1", "csinodes", "CSINode", namespaced=False)
+NODE_IDS = "csi.volume.kubernetes.io/nodeid"
+_COUNT_MAX = 2**31 - 1
+
+
+async def announce(client: Client, name: str, drivers: Mapping[str, Driver]) -> None:
+    """Topology labels stay when their driver leaves, because volumes refer to them. Raises ApiError, VolumeError."""
+    metadata = (await client.get(NODES, name))["metadata"]
+    labels = dict(metadata.get("labels") or {})
+    topology = {}
+    for key, value in (segment for driver in drivers.values() for segment in driver.topology.items()):
+        if labels.setdefault(key, value) != value:
+            raise VolumeError(
+                f'detected topology value collision: driver reported "{key}":"{value}" '
+                f'but existing label is "{key}":"{labels[key]}"'
+            )
+        topology[key] = value
+    # The annotation comes first and goes last: after a restart it tells that the CSINode may need an update.
+    if drivers:
+        ids = json.dumps({each: drivers[each].node_id for each in sorted(drivers)}, separators=(",", ":"))
+        await client.patch(NODES, name, {"metadata": {"labels": topology, "annotations": {NODE_IDS: ids}}})
+    await _write_csi_node(client, metadata, [_entry(drivers[each]) for each in sorted(drivers)])
+    if not drivers:
+        await client.patch(NODES, name, {"metadata": {"annotations": {NODE_IDS: None}}})
+
+
+def _entry(driver: Driver) -> dict[str, Any]:
+    entry: dict[str, Any] = {"name": driver.name, "nodeID": driver.node_id}
+    if driver.topology:
+        entry["topologyKeys"] = sorted(driver.topology)
+    if driver.volumes_max > 0:
+        entry["allocatable"] = {"count": min(driver.volumes_max, _COUNT_MAX)}
+    return entry
+
+
+async def _write_csi_node(client: Client, node: Mapping[str, Any], entries: list[dict[str, Any]]) -> None:
+    name = node["name"]
+    owners = [{"apiVersion": "v1", "kind": "Node", "name": name, "uid": node["uid"]}]
+
+    def body(drivers: list[dict[str, Any]]) -> dict[str, Any]:
+        metadata = {"name": name, "ownerReferences": owners}
+        return {
+            "apiVersion": "storage.k8s.io/v1",
+            "kind": "CSINode",
+            "metadata": metadata,
+            "spec": {"drivers": drivers},
+        }
+
+    try:
+        old = (await client.get(CSI_NODES, name))["spec"].get("drivers") or []
+    except NotFound:
+        await client.create(CSI_NODES, body(entries))
+        return
+    # An entry is immutable, so one that has changed is removed first.
+    unchanged = [entry for entry in entries if entry in ({k: v for k, v in each.items() if v} for each in old)]
+    if len(unchanged) < len(old):
+        await client.patch(CSI_NODES, name, body(unchanged))
+    await client.patch(CSI_NODES, name, body(entries))

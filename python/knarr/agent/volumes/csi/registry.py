@@ -1,0 +1,131 @@
+"""The node's CSI drivers. A driver registers by serving a socket in `plugins_registry`, and leaves by removing it.
+
+Source: pkg/kubelet/pluginmanager, pkg/volume/csi/csi_plugin.go.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import re
+import stat
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from knarr.client import ApiError
+from knarr.kits.tasks import Backoff, TaskSet
+
+from ..base import VolumeError
+from .driver import Driver, DriverError, call
+
+log = logging.getLogger(__name__)
+
+SCAN_SECONDS = 1.0
+REGISTRAR_SECONDS = 10.0
+RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST = 0.5, 120.0
+
+
+class Socket(NamedTuple):
+    """A restarted plugin has a new socket at the same path, perhaps with the same inode."""
+
+    path: Path
+    inode: int
+    modified_ns: int
+
+
+def sockets(directory: Path) -> set[Socket]:
+    found = set()
+    for parent, _, names in os.walk(directory):
+        for path in (Path(parent, name) for name in names if not name.startswith(".")):
+            with suppress(FileNotFoundError):
+                status = path.stat()
+                if stat.S_ISSOCK(status.st_mode):
+                    found.add(Socket(path, status.st_ino, status.st_mtime_ns))
+    return found
+
+
+class Registry:
+    """announce(drivers): tells the API about them. It raises ApiError, or VolumeError if one cannot be accepted."""
+
+    def __init__(
+        self, directory: Path, announce: Callable[[Mapping[str, Driver]], Awaitable[None]], changed: Callable[[], None]
+    ) -> None:
+        self._directory, self._announce, self._changed = directory, announce, changed
+        self._registered: dict[Socket, Driver] = {}
+        self._announcing = asyncio.Lock()
+
+    @property
+    def drivers(self) -> dict[str, Driver]:
+        """By name. If a driver has two sockets, as during its update, the later registration counts."""
+        return {driver.name: driver for driver in self._registered.values()}
+
+    async def run(self, announced: bool) -> None:
+        """announced: the API may still list drivers from an earlier run."""
+        tasks = TaskSet("csi-registration")
+        known: dict[Socket, asyncio.Task[None]] = {}
+        self._registered.clear()
+        try:
+            while True:
+                found = sockets(self._directory)
+                for socket in known.keys() - found:
+                    known.pop(socket).cancel()
+                    announced |= self._registered.pop(socket, None) is not None
+                for socket in found - known.keys():
+                    known[socket] = tasks.spawn(self._keep_registering(socket), socket.path.name)
+                # The first pause lets drivers that are still there register again before they would be withdrawn.
+                await asyncio.sleep(SCAN_SECONDS)
+                if announced:
+                    announced = not await self._withdraw()
+        finally:
+            await tasks.close()
+
+    async def _withdraw(self) -> bool:
+        try:
+            async with self._announcing:
+                await self._announce(self.drivers)
+        except (ApiError, VolumeError) as error:
+            log.warning("could not update the node's list of CSI drivers: error=%s", error)
+            return False
+        return True
+
+    async def _keep_registering(self, socket: Socket) -> None:
+        backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
+        while True:
+            try:
+                await self._register(socket)
+                return
+            except (ApiError, VolumeError) as error:
+                log.warning("could not register a plugin: socket=%s error=%s", socket.path, error)
+            await asyncio.sleep(backoff.next())
+
+    async def _register(self, socket: Socket) -> None:
+        info = await call(socket.path, "GetInfo", {}, REGISTRAR_SECONDS)
+        try:
+            driver = await _describe(socket.path, info)
+            async with self._announcing:
+                await self._announce({**self.drivers, driver.name: driver})
+                self._registered[socket] = driver
+        except (ApiError, VolumeError) as error:
+            with suppress(DriverError):  # node-driver-registrar exits instead of responding
+                await call(socket.path, "NotifyRegistrationStatus", {"error": str(error)}, REGISTRAR_SECONDS)
+            raise
+        self._changed()
+        log.info("registered a CSI driver: name=%s socket=%s", driver.name, driver.socket)
+        await call(socket.path, "NotifyRegistrationStatus", {"plugin_registered": True}, REGISTRAR_SECONDS)
+
+
+async def _describe(registration: Path, info: Mapping[str, Any]) -> Driver:
+    name, versions = info.get("name", ""), info.get("supported_versions", [])
+    if info.get("type") != "CSIPlugin":
+        raise VolumeError(f'plugins of type "{info.get("type", "")}" are not supported')
+    if not any(re.match(r"v?1\.[0-9]", version) for version in versions):
+        raise VolumeError(f"CSI driver {name} supports the versions {', '.join(versions)}, but not 1.x")
+    socket = Path(info.get("endpoint", "").removeprefix("unix://") or registration)
+    node = await call(socket, "NodeGetInfo", {})
+    if not node.get("node_id"):
+        raise VolumeError(f"CSI driver {name} reports no node id")
+    topology = node.get("accessible_topology", {}).get("segments", {})
+    return Driver(name, socket, node["node_id"], int(node.get("max_volumes_per_node", 0)), topology)

@@ -1,0 +1,32 @@
+"""How full a CSI volume is, with the field names of kubelet's stats summary."""
+
+from __future__ import annotations
+
+import logging
+
+from .driver import Driver, DriverError, call
+from .records import Record
+
+log = logging.getLogger(__name__)
+
+CALL_SECONDS = 3.0
+"""A scrape of the node waits for this call, and Prometheus gives it ten seconds."""
+_FIELDS = {
+    "BYTES": {"total": "capacityBytes", "available": "availableBytes", "used": "usedBytes"},
+    "INODES": {"total": "inodes", "available": "inodesFree", "used": "inodesUsed"},
+}
+
+
+async def measure(driver: Driver, record: Record) -> dict[str, int]:
+    """Empty if the driver does not respond."""
+    request = {"volume_id": record.handle, "volume_path": str(record.target)}
+    try:
+        response = await call(driver.socket, "NodeGetVolumeStats", request, CALL_SECONDS)
+    except DriverError as error:
+        log.warning("could not measure a volume: name=%s error=%s", record.name, error)
+        return {}
+    return {
+        field: int(usage.get(key, 0))
+        for usage in response.get("usage", ())
+        for key, field in _FIELDS.get(usage.get("unit"), {}).items()
+    }

@@ -1,0 +1,23 @@
+"""The names by which nodes, controllers and the attachers of CSI drivers identify a volume. Source: kubernetes
+`pkg/volume/csi`."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import Final
+
+UNIQUE_PREFIX: Final = "kubernetes.io/csi/"
+
+
+def digest(*parts: str) -> str:
+    return sha256("".join(parts).encode()).hexdigest()
+
+
+def unique_name(driver: str, handle: str) -> str:
+    """A volume in a Node's `volumesInUse` and `volumesAttached`."""
+    return f"{UNIQUE_PREFIX}{driver}^{handle}"
+
+
+def attachment_name(driver: str, handle: str, node: str) -> str:
+    """The VolumeAttachment of a volume on a node."""
+    return f"csi-{digest(handle, driver, node)}"
