@@ -12,8 +12,8 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from knarr.agent import hostpaths, mounts
 from knarr.agent.config import AgentConfig
+from knarr.agent.host import kubelet_directories as hostpaths, mounts
 from knarr.agent.host.paths import CNI_PLUGINS
 
 data = Path(sys.argv[1])
