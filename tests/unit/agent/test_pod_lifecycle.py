@@ -203,3 +203,15 @@ async def test_a_hook_that_outlasts_the_grace_period_is_reported(node) -> None:
     await node.until_ready("p")
     node.api.delete("pods", "p", grace=1)
     await node.until_event("p", "Warning", "FailedPreStopHook", "PreStopHook failed")
+
+
+async def test_what_does_not_fit_into_resolv_conf_is_reported(node) -> None:
+    servers, searches = [f"192.0.2.{n}" for n in range(4)], [f"s{n}" for n in range(33)]
+    node.run("p", {}, dnsPolicy="None", dnsConfig={"nameservers": servers, "searches": searches})
+    for text in (
+        "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: "
+        + " ".join(servers[:3]),
+        "Search Line limits were exceeded, some search paths have been omitted, the applied search line is: "
+        + " ".join(searches[:32]),
+    ):
+        await node.until_event("p", "Warning", "DNSConfigForming", text)

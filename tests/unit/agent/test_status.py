@@ -84,3 +84,8 @@ def test_a_container_that_was_stopped_for_a_restart_does_not_end_its_pod(policy,
     assert reasons(after(pod(policy=policy), pulling)) == ["ErrImagePull"]
     without_sandbox = replace(stopped, sandboxes=(box(ready=False),), cleaned=True)
     assert after(pod(policy=policy), without_sandbox)["status"]["phase"] == ("Failed" if code else "Succeeded")
+
+
+def test_an_out_of_memory_kill_that_the_runtime_reports_late_becomes_the_reason() -> None:
+    killed = ran("c", EXITED, 137)
+    assert reasons(after(pod(policy="Never"), seen(killed), seen(replace(killed, reason="OOMKilled")))) == ["OOMKilled"]

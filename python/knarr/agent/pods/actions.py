@@ -22,7 +22,7 @@ from .container_start import ContainerStarter, StartFailed, read_termination
 from .hooks import HookError, run_hook
 from .observed import CrashBackoff, Failure, Rejection, deleting
 from .pleg import SETTLE_SECONDS
-from .podspec import cgroup, every_container, pod_dir, referenced
+from .podspec import cgroup, dns_warnings, every_container, pod_dir, referenced
 from .probes import ContainerProbes
 from .referenced_objects import sources, volume_of
 from .resize_actions import Resizer
@@ -239,6 +239,8 @@ class PodActions:
             self._tell("Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             return
+        for warning in dns_warnings(self.pod, facts):
+            self._tell("Warning", "DNSConfigForming", warning)
         try:
             spec = self._starter.box(self.pod, facts, attempt)
             if shared.cgroups is not None:

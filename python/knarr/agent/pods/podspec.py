@@ -162,6 +162,24 @@ def _word(text: str) -> str:
 
 def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
     """(servers, searches, options) for the pod's resolv.conf."""
+    servers, searches, options = _requested_dns(pod, node)
+    return servers[:DNS_SERVERS_MAX], _fitting(searches), options
+
+
+def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
+    """The messages of the event DNSConfigForming: what does not fit into the pod's resolv.conf."""
+    servers, searches, _ = _requested_dns(pod, node)
+    warnings = []
+    if len(servers) > DNS_SERVERS_MAX:
+        omitted = "Nameserver limits were exceeded, some nameservers have been omitted"
+        warnings.append(f"{omitted}, the applied nameserver line is: {' '.join(servers[:DNS_SERVERS_MAX])}")
+    if (fitting := _fitting(searches)) != searches:
+        omitted = "Search Line limits were exceeded, some search paths have been omitted"
+        warnings.append(f"{omitted}, the applied search line is: {' '.join(fitting)}")
+    return warnings
+
+
+def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
     spec = pod["spec"]
     policy = spec.get("dnsPolicy") or "ClusterFirst"
     servers, searches, options = parse_resolv_conf(node.resolv_conf)
@@ -183,7 +201,7 @@ def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple
         for option in config.get("options") or ():
             value = option.get("value")
             options = _merge_options(options, [f"{option['name']}:{value}" if value else option["name"]])
-    return _unique_words(servers)[:DNS_SERVERS_MAX], _fitting(_unique_words(searches)), _unique_words(options)
+    return _unique_words(servers), _unique_words(searches), _unique_words(options)
 
 
 def _fitting(searches: Sequence[str]) -> tuple[str, ...]:

@@ -131,6 +131,8 @@ def container_status(
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
             status["state"] = {"terminated": dict(before)}
+            if newest.reason == "OOMKilled":  # containerd may learn this after the exit
+                status["state"]["terminated"]["reason"] = newest.reason
         if len(found) > 1:
             status["lastState"] = _state(pod, found[1], host.runtime)
         elif old is not None and old.get("restartCount", 0) >= status["restartCount"]:
