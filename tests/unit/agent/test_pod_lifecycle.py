@@ -215,3 +215,19 @@ async def test_what_does_not_fit_into_resolv_conf_is_reported(node) -> None:
         + " ".join(searches[:32]),
     ):
         await node.until_event("p", "Warning", "DNSConfigForming", text)
+
+
+async def test_a_new_image_that_cannot_start_fails_a_pod_that_never_restarts(node) -> None:
+    node.run("p", {}, restartPolicy="Never")
+    await node.until_ready("p")
+    runtime, start = node.agent.runtime, node.agent.runtime.start_container
+
+    async def fail(container_id):
+        await start(container_id)
+        runtime._exit(container_id, 128)
+        raise RuntimeCallError("no such file")
+
+    runtime.start_container = fail
+    change(node, lambda spec: spec["containers"][0].update(image="other:1"))
+    await node.until_ended("p")
+    assert (node.status("p")["phase"], node.container("p")["restartCount"]) == ("Failed", 1)

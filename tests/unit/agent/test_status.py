@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from knarr.agent.pods import step as steps
-from knarr.agent.pods.observed import Failure, Observed, Rejection
+from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection
 from knarr.agent.pods.status import Host, pod_status
 
 from .test_step import EXITED, NOW, box, init, pod, ran, seen
@@ -79,7 +79,12 @@ def test_the_restart_count_goes_on_when_the_runtime_has_lost_its_records(name, b
 def test_a_container_that_was_stopped_for_a_restart_does_not_end_its_pod(policy, code) -> None:
     """For a failed liveness probe, a new image or a resize. Otherwise a Job would count it as done."""
     stopped = seen(ran("c", EXITED, code), restarting=frozenset("c"))
-    assert after(pod(policy=policy), seen(ran("c")), stopped)["status"]["phase"] == "Running"
+    hooked = seen(ran("c", EXITED, code), ran("c", attempt=1), hooks=frozenset({"c1"}))
+    for observed in (stopped, hooked):
+        subject = after(pod(policy=policy), seen(ran("c")), observed)
+        # The API server would reject the running state after a terminated one.
+        assert (subject["status"]["phase"], reasons(subject)) == ("Running", ["ContainerCreating"])
+    assert reasons(after(pod(policy=policy, deleted=True), stopped)) == ["Error" if code else "Completed"]
     pulling = replace(stopped, failures={"c": Failure("ErrImagePull", "", NOW)})
     assert reasons(after(pod(policy=policy), pulling)) == ["ErrImagePull"]
     without_sandbox = replace(stopped, sandboxes=(box(ready=False),), cleaned=True)
@@ -89,3 +94,10 @@ def test_a_container_that_was_stopped_for_a_restart_does_not_end_its_pod(policy,
 def test_an_out_of_memory_kill_that_the_runtime_reports_late_becomes_the_reason() -> None:
     killed = ran("c", EXITED, 137)
     assert reasons(after(pod(policy="Never"), seen(killed), seen(replace(killed, reason="OOMKilled")))) == ["OOMKilled"]
+
+
+@pytest.mark.parametrize(("started", "reason"), [(False, "PodInitializing"), (True, "ContainerStatusUnknown")])
+def test_a_sidecars_clean_exit_does_not_mean_that_it_had_started(started, reason) -> None:
+    subject = pod(init=(init("s", sidecar=True, startupProbe={}),), deleted=True)
+    running = seen(ran("s"), probes={"s0": ProbeState(started=started)})
+    assert reasons(after(subject, running, seen(ran("s", EXITED), cleaned=True))) == ["Completed", reason]

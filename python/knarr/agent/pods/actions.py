@@ -373,6 +373,7 @@ class PodActions:
             retry_at = failed.retry_at or shared.clock() + steps.CRASH_BACKOFF_FIRST
             history.failure = Failure(failed.reason, failed.message, retry_at)
             if failed.container_id:
+                history.restarting = False  # the restart policy decides about the new container
                 history.backoff = backoff or history.backoff
                 await self._look(failed.container_id, sandbox.id)
             return

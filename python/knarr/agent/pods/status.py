@@ -98,7 +98,8 @@ def container_status(
     """One entry of containerStatuses. old: the last reported entry, for containers that the runtime no longer knows."""
     name, spec = container["name"], pod["spec"]
     found = observed.containers.get(name, ())
-    if found and found[0].id in observed.hooks and found[0].state is ContainerState.RUNNING:
+    is_hooked = bool(found) and found[0].id in observed.hooks and found[0].state is ContainerState.RUNNING
+    if is_hooked:
         # It counts as running once its postStart hook has finished; until then the previous state is shown.
         found = found[1:]
     newest = found[0] if found else None
@@ -142,10 +143,16 @@ def container_status(
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
     failure = observed.failures.get(name)
     ended = (pod.get("status") or {}).get("phase") in ENDED
-    if failure is not None and not ended and (should_restart(pod, container, newest) or name in observed.restarting):
+    restarts = should_restart(pod, container, newest)
+    # It runs again although its policy says no. The API server would not let it leave the state terminated.
+    is_replaced = (
+        not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
+    )
+    if not ended and (is_replaced or (restarts and failure is not None)):
         if "terminated" in status["state"]:
             status["lastState"] = status["state"]
-        status["state"] = {"waiting": {"reason": failure.reason, "message": failure.message}}
+        waiting = {"reason": failure.reason, "message": failure.message} if failure else {"reason": CREATING}
+        status["state"] = {"waiting": waiting}
     _readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
         recursive = json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else []
@@ -157,6 +164,11 @@ def container_status(
         if resources.get("requests"):
             status["allocatedResources"] = resources["requests"]
     return status
+
+
+def _is_restarting(pod: Mapping[str, Any], name: str, observed: Observed) -> bool:
+    """Whether it was killed for a restart that can still happen."""
+    return name in observed.restarting and not (deleting(pod) or observed.rejection is not None or observed.cleaned)
 
 
 def _mount_status(mount: Mapping[str, Any], recursive: bool) -> dict[str, Any]:
@@ -336,14 +348,19 @@ def merge_conditions(
     return merged + [dict(c) for c in old if c["type"] not in ours]
 
 
-def _terminate_waiting(init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]) -> None:
+def _terminate_waiting(pod: Mapping[str, Any], init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]) -> None:
     """In a pod that has ended, the containers whose turn had come no longer wait. Source:
     pkg/kubelet/status/status_manager.go, TerminatePod."""
 
     def has_run(status: Mapping[str, Any]) -> bool:
         return _has_begun(status) or "terminated" in status["lastState"]
 
-    initialized = not init or _is_done(init[-1]) or any(map(has_run, main))
+    if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # its exit code says nothing about its start
+        before = (pod.get("status") or {}).get("conditions") or ()
+        initialized = any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
+    else:
+        initialized = not init or _is_done(init[-1])
+    initialized = initialized or any(map(has_run, main))
     last_init = max((index for index, status in enumerate(init) if has_run(status)), default=0)
     for status in (*init[: last_init + 1], *(main if initialized else ())):
         if "terminated" not in status["state"]:
@@ -370,7 +387,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (deleting(pod) or rejection is not None) and not observed.any_running()
     which = phase(pod, init, main, terminal)
-    if which in ENDED and not (terminal or observed.cleaned) and any(s["name"] in observed.restarting for s in main):
+    if which in ENDED and any(_is_restarting(pod, entry["name"], observed) for entry in main):
         # It was stopped for a restart, so its exit code does not end the pod.
         which = "Running"
     if old.get("phase") in ENDED:
@@ -420,7 +437,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED]
         return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
     if which in ENDED and not observed.any_running():
-        _terminate_waiting(init, main)
+        _terminate_waiting(pod, init, main)
     if init:
         status["initContainerStatuses"] = init
     # Sorted by name, as in kubelet; init containers are in the order of the spec.
