@@ -88,3 +88,19 @@ spec:
         - {name: socket, hostPath: {path: /var/lib/kubelet/plugins/csi-lib, type: DirectoryOrCreate}}
         - {name: kubelet, hostPath: {path: /var/lib/kubelet, type: Directory}}
         - {name: registry, hostPath: {path: /var/lib/kubelet/plugins_registry, type: Directory}}
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: stage, namespace: kube-system}
+stringData: {password: secret}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: stage, namespace: kube-system}
+rules: [{apiGroups: [""], resources: [secrets], resourceNames: [stage], verbs: [get]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: stage, namespace: kube-system}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: stage}
+subjects: [{kind: Group, name: "system:nodes"}]

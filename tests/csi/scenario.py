@@ -186,12 +186,12 @@ def test_drivers_register_with_their_topology_and_limit(cluster):
 def test_a_claim_is_provisioned_attached_staged_once_and_published_for_each_pod(cluster):
     create_claim(cluster, "files")
     create_pod(cluster, "first")
-    provision(cluster, "files", FILES, fsType="ext4")
+    provision(cluster, "files", FILES, fsType="ext4", nodeStageSecretRef={"namespace": "kube-system", "name": "stage"})
     assert in_pod(cluster, "first", "echo kept >/data/file; stat -c %g /data /part") == "2000\n2000\n"
     create_pod(cluster, "second")
     assert in_pod(cluster, "second", "cat /data/file") == "kept\n"
     [stage], [_, publish] = calls("NodeStageVolume"), calls("NodePublishVolume")
-    assert stage["publish_context"] == {"device": "/dev/mock"}
+    assert stage["publish_context"] == {"device": "/dev/mock"} and stage["secrets"] == {"password": "secret"}
     assert publish["volume_context"]["csi.storage.k8s.io/pod.name"] == "second"
     cluster.ok("delete", "pod", "second")
     assert calls("NodeUnstageVolume") == [] and in_pod(cluster, "first", "cat /data/file") == "kept\n"
