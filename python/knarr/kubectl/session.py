@@ -253,12 +253,16 @@ class Session:
         answer: Object = self.ask("PATCH", path, params, body, content_type=PATCH_TYPES[how])
         return answer
 
+    def lines(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[bytes]:
+        """The lines of a response that arrives over time, without their ends."""
+        return each(lines(self.http.stream(path, params=params, accept=accept)))
+
     def changes(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[tuple[str, Object]]:
         """ADDED, MODIFIED or DELETED, and the object, until the server ends the watch. Raises ApiError."""
         # without bookmarks, a watch in which nothing happens looks like a broken connection
         query = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(ceil(self._timeout) or "")}
         wanted = {key: value for key, value in (query | dict(params or {})).items() if value}
-        for line in each(lines(self.http.stream(path, params=wanted, accept=accept))):
+        for line in self.lines(path, wanted, accept=accept):
             change = json.loads(line)
             if change["type"] == "ERROR":
                 raise of_status(change["object"])
