@@ -1,6 +1,6 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from os import PathLike
-from typing import Any, Protocol, TypedDict, final, type_check_only
+from typing import Any, Literal, Protocol, TypedDict, final, type_check_only
 
 __version__: str
 PAUSE: bytes
@@ -481,13 +481,22 @@ class Dns:
     def listen(self, address: str, port: int) -> None:
         """Listen on UDP and TCP. Raises OSError."""
 
-    def set_upstreams(self, upstreams: Sequence[tuple[str, int]]) -> None:
-        """The upstream servers for other names, in this order."""
+    def set_upstreams(
+        self,
+        upstreams: Sequence[tuple[str, int]],
+        stub_domains: dict[str, list[tuple[str, int]]] | None = None,
+    ) -> None:
+        """The upstream servers for other names, in this order. A name in a stub domain goes to that domain's."""
 
     def put_cluster(
-        self, namespace: str, name: str, addresses: Sequence[str], ports: Sequence[tuple[str, str, int]]
+        self,
+        namespace: str,
+        name: str,
+        addresses: Sequence[str],
+        ports: Sequence[tuple[str, str, int]],
+        endpoints: Sequence[tuple[str, str, Sequence[tuple[str, str, int]]]] | None = None,
     ) -> None:
-        """A Service with its own addresses."""
+        """A Service with its own addresses. endpoints: as for `put_headless`."""
 
     def put_headless(
         self, namespace: str, name: str, endpoints: Sequence[tuple[str, str, Sequence[tuple[str, str, int]]]]
@@ -898,6 +907,38 @@ def yaml_load_all(data: str | bytes) -> list[Any]:
 
 def yaml_parse_all(data: str | bytes) -> list[tuple[Any, list[str]]]:
     """Like yaml_load_all, but also returns the paths of duplicate keys for each document."""
+
+@final
+class YamlNode:
+    """A node of a YAML document as it is written. An alias is the node of its anchor."""
+
+    @property
+    def kind(self) -> Literal["scalar", "sequence", "mapping"]: ...
+    @property
+    def line(self) -> int:
+        """Counts from 1."""
+    @property
+    def text(self) -> str:
+        """A scalar before it is resolved, such as `007` or `no`. Empty for a collection."""
+    @property
+    def plain(self) -> bool:
+        """Whether this is a scalar without quotes, and not a block."""
+    @property
+    def tag(self) -> str | None:
+        """The full form of the tag, if one is written."""
+    @property
+    def items(self) -> list[YamlNode]:
+        """The items of a sequence."""
+    @property
+    def entries(self) -> list[tuple[YamlNode, YamlNode]]:
+        """The keys and values of a mapping, with duplicates and merge keys."""
+    def value(self) -> Any:
+        """The value that kubectl reads. Raises YamlError if it has no JSON form."""
+    def line_of(self, path: Sequence[str | int]) -> int:
+        """The line of a key or item, or of the nearest parent that exists."""
+
+def yaml_nodes(data: str | bytes) -> list[YamlNode]:
+    """The syntax trees of all non-empty documents of a YAML stream. Raises YamlError with the line."""
 
 def yaml_dump(value: Any) -> str:
     """Write one document like `kubectl get -o yaml` does: with sorted keys."""

@@ -15,6 +15,7 @@ from knarr._core import (
     Quantity,
     QuantityError,
     YamlError,
+    YamlNode,
     json_dumps,
     json_loads,
     json_parse,
@@ -22,6 +23,7 @@ from knarr._core import (
     protobuf_encode,
     yaml_dump,
     yaml_load_all,
+    yaml_nodes,
     yaml_parse_all,
 )
 
@@ -32,6 +34,7 @@ __all__ = [
     "Quantity",
     "QuantityError",
     "YamlError",
+    "YamlNode",
     "json_dumps",
     "json_loads",
     "json_parse",
@@ -39,5 +42,6 @@ __all__ = [
     "protobuf_encode",
     "yaml_dump",
     "yaml_load_all",
+    "yaml_nodes",
     "yaml_parse_all",
 ]

@@ -35,6 +35,8 @@ def documents(data: bytes | str, *, lines_per_document: bool = False) -> Iterato
     data = to_utf8(data)
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
+    if not data.endswith(b"\n"):
+        data += b"\n"  # kubectl ends every line, which matters to a block scalar
     line = 0
     for index, part in enumerate(_SEPARATOR.split(data)):
         is_first = index == line == 1  # after a `---` in the first line, which kubectl counts
@@ -76,25 +78,12 @@ def _yaml(part: bytes, lines_before: int) -> list[Any]:
 
 def line_of(data: bytes, path: Sequence[str | int]) -> int:
     """The line of a field of the first document, or of the nearest parent that is found. For error messages."""
-    import yaml  # the core's values have no positions
+    from knarr.codec import YamlError, yaml_nodes
 
     try:
-        node = next(yaml.compose_all(to_utf8(data), yaml.SafeLoader))
-    except (yaml.YAMLError, StopIteration, RecursionError):
+        return next((root.line_of(path) for root in yaml_nodes(to_utf8(data))), 1)
+    except YamlError:
         return 1
-    line: int = node.start_mark.line
-    for step in path:
-        if isinstance(node, yaml.MappingNode):
-            children = {key.value: (key, value) for key, value in node.value if isinstance(key, yaml.ScalarNode)}
-        elif isinstance(node, yaml.SequenceNode):
-            children = {index: (item, item) for index, item in enumerate(node.value)}
-        else:
-            break
-        if step not in children:
-            break
-        start, node = children[step]
-        line = start.start_mark.line
-    return line + 1
 
 
 def check_types(file: Path, data: bytes, document: Any, schema: Any, what: str) -> None:

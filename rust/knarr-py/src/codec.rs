@@ -202,6 +202,72 @@ fn yaml_parse_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Ve
     documents.iter().map(|d| pair(py, d)).collect()
 }
 
+/// A node of a YAML document as it is written.
+#[pyclass(frozen, module = "knarr._core")]
+struct YamlNode(yaml::Node);
+
+#[pymethods]
+impl YamlNode {
+    #[getter]
+    fn kind(&self) -> &'static str {
+        match self.0.content {
+            yaml::Content::Scalar { .. } => "scalar",
+            yaml::Content::Sequence(_) => "sequence",
+            yaml::Content::Mapping(_) => "mapping",
+        }
+    }
+
+    #[getter]
+    fn line(&self) -> usize {
+        self.0.line
+    }
+
+    #[getter]
+    fn text(&self) -> &str {
+        if let yaml::Content::Scalar { text, .. } = &self.0.content { text } else { "" }
+    }
+
+    #[getter]
+    fn plain(&self) -> bool {
+        matches!(self.0.content, yaml::Content::Scalar { plain: true, .. })
+    }
+
+    #[getter]
+    fn tag(&self) -> Option<&str> {
+        self.0.tag.as_deref().map(String::as_str)
+    }
+
+    #[getter]
+    fn items(&self) -> Vec<YamlNode> {
+        let yaml::Content::Sequence(items) = &self.0.content else { return Vec::new() };
+        items.iter().cloned().map(YamlNode).collect()
+    }
+
+    #[getter]
+    fn entries(&self) -> Vec<(YamlNode, YamlNode)> {
+        let yaml::Content::Mapping(entries) = &self.0.content else { return Vec::new() };
+        entries.iter().cloned().map(|(key, value)| (YamlNode(key), YamlNode(value))).collect()
+    }
+
+    fn value<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        to_python(py, &self.0.read().map_err(raise)?.value)
+    }
+
+    fn line_of(&self, path: Vec<Bound<'_, PyAny>>) -> PyResult<usize> {
+        let step = |step: &Bound<'_, PyAny>| match step.cast::<PyString>() {
+            Ok(key) => Ok(yaml::Step::Key(text(key)?.into())),
+            Err(_) => step.extract().map(yaml::Step::Index),
+        };
+        Ok(self.0.line_of(&path.iter().map(step).collect::<PyResult<Vec<_>>>()?))
+    }
+}
+
+#[pyfunction]
+fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>> {
+    let data = input(data)?;
+    Ok(detached(py, data.len(), || yaml::nodes(&data)).map_err(raise)?.into_iter().map(YamlNode).collect())
+}
+
 #[pyfunction]
 fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(yaml::to_string(&from_python(value)?))
@@ -339,6 +405,8 @@ pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_function(wrap_pyfunction!(json_dumps, m)?)?;
     m.add_function(wrap_pyfunction!(yaml_load_all, m)?)?;
     m.add_function(wrap_pyfunction!(yaml_parse_all, m)?)?;
+    m.add_class::<YamlNode>()?;
+    m.add_function(wrap_pyfunction!(yaml_nodes, m)?)?;
     m.add_function(wrap_pyfunction!(yaml_dump, m)?)?;
     m.add_function(wrap_pyfunction!(protobuf_encode, m)?)?;
     m.add_function(wrap_pyfunction!(protobuf_decode, m)?)

@@ -1,17 +1,25 @@
 //! YAML as kubectl's users know it from sigs.k8s.io/yaml: plain scalars are resolved like in YAML 1.1 (go-yaml v2),
 //! then converted to JSON.
 //!
-//! `granit-parser`, the parser under serde-saphyr, provides the events. This crate resolves the scalars itself, because
-//! users notice the differences: `0644` is 420, `y` and `off` are booleans, `1.0` is 1 (as it is after JSON), dates
-//! stay strings, `1:30` stays a string. Duplicate keys are reported with their line and the usual text. Values without
-//! a JSON form (`.nan`, a map as a key) are errors.
+//! Text becomes `tokens`, then a `tree` of nodes, and `read` converts that to a value. The syntax is go-yaml's too: what
+//! it reads gives the same value here. Where it rejects what YAML 1.2 or JSON allow, such as `\/` or a tab in an empty
+//! line, that is accepted. `0644` is 420, `y` and `off` are booleans, `1.0` is 1 (as it is after JSON), and dates and
+//! `1:30` stay strings. Values without a JSON form (`.nan`, a map as a key) are errors.
 
+mod cursor;
 mod read;
+mod scalars;
+mod tokens;
+mod tree;
 mod write;
 
-use crate::{Error, Parsed, Value};
+use std::borrow::Cow;
 
-/// Bytes of memory that anchors and aliases may copy in any input (a "billion laughs" guard): more than the largest
+use crate::{Error, Parsed, Value};
+pub use read::Step;
+pub use tree::{Content, Node};
+
+/// Bytes of memory that aliases may copy in any input (a "billion laughs" guard): more than the largest
 /// object needs.
 pub const COPIED_BYTES_BASE: usize = 8 << 20;
 /// Further bytes for each byte of input, so that one anchor can hold a whole input of small values.
@@ -22,12 +30,26 @@ pub const COPIED_BYTES_PER_BYTE: usize = 16;
 ///
 /// Errors: [`Error::Yaml`] with line and column, [`Error::TooDeep`].
 pub fn parse_all(input: &[u8]) -> Result<Vec<Parsed>, Error> {
-    let text = std::str::from_utf8(input).map_err(|_| Error::Yaml {
-        message: "input is not UTF-8".to_owned(),
-        line: 0,
-        column: 0,
-    })?;
-    read::documents(text)
+    nodes(input)?.iter().map(Node::read).collect()
+}
+
+/// The syntax trees of the documents that are not empty. The input is UTF-8, or UTF-16 with a byte order mark.
+///
+/// Errors: like [`parse_all`].
+pub fn nodes(input: &[u8]) -> Result<Vec<Node>, Error> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
+        units.and_then(|units| String::from_utf16(&units).ok()).map(Cow::Owned).ok_or("input is not UTF-16")
+    };
+    let text = match input {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => std::str::from_utf8(input).map(Cow::Borrowed).map_err(|_| "input is not UTF-8"),
+    };
+    let text = text.map_err(|message| Error::Yaml { message: message.to_owned(), line: 0, column: 0 })?;
+    let mut roots = tree::documents(&text)?;
+    roots.retain(|root| !root.is_null());
+    Ok(roots)
 }
 
 /// Appends one document in the format of `kubectl get -o yaml`: sorted keys, lists not indented, long texts folded at

@@ -1,222 +1,218 @@
-//! The reader.
+//! Converts a syntax tree to a value: resolves scalars and tags, merges mappings and reports duplicate keys.
 
-use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
-use crate::json::{DEPTH_MAX, DUPLICATES_MAX, Duplicates};
-use crate::{Error, Map, Parsed, Str, Value, json};
+use std::fmt::Write;
+
 use base64::Engine;
-use granit_parser::{Event, Parser, ScalarStyle, Span, StrInput};
-use hashbrown::HashMap;
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use hashbrown::HashSet;
 
-const CORE: &str = "tag:yaml.org,2002:";
-const EXCESSIVE: &str = "document contains excessive aliasing";
+use super::tree::{CORE, Content, Node};
+use crate::json::{DUPLICATES_MAX, Duplicates};
+use crate::{Error, Map, Parsed, Str, Value, json};
 
-struct Reader<'t> {
-    parser: Parser<'t, StrInput<'t>>,
-    /// Completed anchored values and their sizes; ids are unique within a stream.
-    anchors: HashMap<usize, (Value, usize)>,
-    path: Vec<String>,
+/// A step from a collection to one of its nodes.
+#[derive(Clone, Debug)]
+pub enum Step {
+    Key(Str),
+    Index(usize),
+}
+
+#[derive(Default)]
+struct Reader {
+    path: Vec<Step>,
     duplicates: Duplicates,
     repeated: Vec<(usize, String)>,
-    /// Bytes stored for anchors and added by aliases.
-    copied: usize,
-    copied_max: usize,
 }
 
-fn wrong(message: impl Into<String>, span: &Span) -> Error {
-    Error::Yaml { message: message.into(), line: span.start.line(), column: span.start.col() + 1 }
-}
-
-pub(super) fn documents(text: &str) -> Result<Vec<Parsed>, Error> {
-    // One more, so that the error is the reader's own.
-    let options = granit_parser::options! { flow_nesting_limit: DEPTH_MAX + 1, block_nesting_limit: DEPTH_MAX + 1 };
-    let mut r = Reader {
-        parser: Parser::new_from_str_with_options(text, options),
-        anchors: HashMap::new(),
-        path: Vec::new(),
-        duplicates: Duplicates::default(),
-        repeated: Vec::new(),
-        copied: 0,
-        copied_max: COPIED_BYTES_BASE + COPIED_BYTES_PER_BYTE * text.len(),
-    };
-    let mut out = Vec::new();
-    while let Some((event, span)) = r.next()? {
-        match event {
-            Event::StreamStart | Event::StreamEnd | Event::DocumentStart(..) | Event::DocumentEnd => {}
-            event => {
-                let (value, _) = r.node(event, &span, 0)?;
-                let duplicates = std::mem::take(&mut r.duplicates).paths;
-                let repeated = std::mem::take(&mut r.repeated);
-                if !value.is_null() {
-                    out.push(Parsed { value, duplicates, repeated });
-                }
-            }
-        }
-    }
-    Ok(out)
-}
-
-/// The approximate size of a copy.
-fn bytes(value: &Value) -> usize {
-    size_of::<Value>()
-        + match value {
-            Value::Str(text) => text.len(),
-            Value::List(items) => items.iter().map(bytes).sum(),
-            Value::Map(map) => map.iter().map(|(key, value)| size_of::<Str>() + key.len() + bytes(value)).sum(),
-            _ => 0,
-        }
-}
-
-/// The key of a mapping, or a scalar, before it is converted to JSON.
-enum Scalar {
-    Value(Value),
-    Merge,
-}
-
-impl<'t> Reader<'t> {
-    fn next(&mut self) -> Result<Option<(Event<'t>, Span)>, Error> {
-        loop {
-            match self.parser.next() {
-                None => return Ok(None),
-                Some(Err(e)) => {
-                    let at = e.marker();
-                    return Err(Error::Yaml { message: e.info().to_string(), line: at.line(), column: at.col() + 1 });
-                }
-                Some(Ok((Event::Comment(..), _))) => {}
-                Some(Ok(pair)) => return Ok(Some(pair)),
-            }
-        }
+impl Node {
+    /// The value that Kubernetes reads. Errors: [`Error::Yaml`] if it has no JSON form.
+    pub fn read(&self) -> Result<Parsed, Error> {
+        let mut reader = Reader::default();
+        let value = reader.value(self)?;
+        Ok(Parsed { value, duplicates: reader.duplicates.paths, repeated: reader.repeated })
     }
 
-    fn expect(&mut self, span: &Span) -> Result<(Event<'t>, Span), Error> {
-        self.next()?.ok_or_else(|| wrong("unexpected end of the document", span))
+    /// The line of the key or item at `path`. If there is none, that of its nearest parent.
+    pub fn line_of(&self, path: &[Step]) -> usize {
+        let (mut node, mut line) = (self, self.line);
+        for step in path {
+            let found = match (step, &node.content) {
+                (Step::Index(index), Content::Sequence(items)) => items.get(*index).map(|item| (item, item)),
+                (Step::Key(key), _) => node.entry(key),
+                _ => None,
+            };
+            let Some((start, child)) = found else { break };
+            (node, line) = (child, start.line);
+        }
+        line
     }
 
-    /// Parses the node that an event begins; returns whether it was the merge key `<<`.
-    fn node(&mut self, event: Event<'t>, span: &Span, depth: usize) -> Result<(Value, bool), Error> {
-        if depth == DEPTH_MAX && matches!(event, Event::SequenceStart(..) | Event::MappingStart(..)) {
-            return Err(Error::TooDeep);
+    /// The entry that gives `name` its value.
+    fn entry(&self, name: &str) -> Option<(&Node, &Node)> {
+        let Content::Mapping(entries) = &self.content else { return None };
+        entries.iter().rev().find_map(|(key, value)| match &key.content {
+            _ if key.is_merge_key() => value.merged().iter().find_map(|source| source.entry(name)),
+            Content::Scalar { text, .. } if text == name || key.key().is_ok_and(|key| key == name) => {
+                Some((key, value))
+            }
+            _ => None,
+        })
+    }
+
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self.content, Content::Scalar { .. }) && self.read().is_ok_and(|parsed| parsed.value.is_null())
+    }
+
+    fn error(&self, message: impl Into<String>) -> Error {
+        Error::Yaml { message: message.into(), line: self.line, column: 0 }
+    }
+
+    /// `int` for `!!int`. Other tags are returned whole.
+    fn short_tag(&self) -> Option<&str> {
+        self.tag.as_deref().map(|tag| tag.strip_prefix(CORE).unwrap_or(tag))
+    }
+
+    fn is_merge_key(&self) -> bool {
+        let Content::Scalar { text, plain } = &self.content else { return false };
+        text == "<<" && self.short_tag().map_or(*plain, |tag| matches!(tag, "merge" | "!"))
+    }
+
+    /// The mappings that this value of a merge key names. The first takes precedence.
+    fn merged(&self) -> &[Node] {
+        if let Content::Sequence(items) = &self.content { items } else { std::slice::from_ref(self) }
+    }
+
+    /// Converts a key to a string, like sigs.k8s.io/yaml.
+    fn key(&self) -> Result<Str, Error> {
+        let Content::Scalar { text, plain } = &self.content else {
+            return Err(self.error("invalid map key: a value that begins with `{` or `[` needs quotes to be text"));
+        };
+        if let Some(name) = not_finite(text).filter(|_| *plain && self.tag.is_none()) {
+            return Ok(name.into());
         }
-        let (value, anchor) = match event {
-            Event::Alias(id) => {
-                let Some((value, n)) = self.anchors.get(&id) else {
-                    return Err(wrong("an anchor contains itself", span));
-                };
-                self.copied += n;
-                if self.copied > self.copied_max {
-                    return Err(wrong(EXCESSIVE, span));
-                }
-                if !value.nests_within(DEPTH_MAX - depth) {
-                    return Err(Error::TooDeep);
-                }
-                return Ok((value.clone(), false));
+        let is_float = || self.short_tag() == Some("float") || integer(&text.replace('_', "")).is_none();
+        match scalar(text, *plain, self.short_tag()).map_err(|message| self.error(message))? {
+            Value::Str(text) => Ok(text),
+            Value::Null => Err(self.error("unsupported map key of type: null")),
+            // Kubernetes rejects an integer beyond 63 bits here. As a float it would lose digits.
+            Value::Float(_) if !is_float() => Ok(text.clone()),
+            key => Ok(key.as_f64().filter(|_| is_float()).map_or_else(|| key.to_string(), float_key).into()),
+        }
+    }
+}
+
+impl Reader {
+    fn value(&mut self, node: &Node) -> Result<Value, Error> {
+        match &node.content {
+            Content::Scalar { text, plain } => {
+                scalar(text, *plain, node.short_tag()).map_err(|message| node.error(message))
             }
-            Event::Scalar(text, style, anchor, tag) => {
-                let tag = tag.map(|t| t.to_string());
-                match scalar(&text, style == ScalarStyle::Plain, tag.as_deref()).map_err(|m| wrong(m, span))? {
-                    Scalar::Merge => return Ok((Value::from("<<"), true)),
-                    Scalar::Value(value) => (value, anchor),
-                }
-            }
-            Event::SequenceStart(_, anchor, _) => {
-                let mut items = Vec::new();
-                loop {
-                    let (event, span) = self.expect(span)?;
-                    if matches!(event, Event::SequenceEnd) {
-                        break;
-                    }
-                    self.path.push(format!("[{}]", items.len()));
-                    items.push(self.node(event, &span, depth + 1)?.0);
+            Content::Sequence(items) => {
+                let mut values = Vec::with_capacity(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    self.path.push(Step::Index(index));
+                    values.push(self.value(item)?);
                     self.path.pop();
                 }
-                (Value::List(items), anchor)
+                Ok(Value::List(values))
             }
-            Event::MappingStart(_, anchor, _) => (self.mapping(span, depth)?, anchor),
-            other => return Err(wrong(format!("unexpected {other:?}"), span)),
-        };
-        if anchor != 0 {
-            let n = bytes(&value);
-            self.copied += n;
-            if self.copied > self.copied_max {
-                return Err(wrong(EXCESSIVE, span));
+            Content::Mapping(entries) => {
+                let mut map = Map::with_capacity(entries.len());
+                self.fill(&mut map, entries)?;
+                Ok(Value::Map(map))
             }
-            self.anchors.insert(anchor, (value.clone(), n));
         }
-        Ok((value, false))
     }
 
-    fn mapping(&mut self, span: &Span, depth: usize) -> Result<Value, Error> {
-        let mut map = Map::new();
-        let mut merged: Vec<Value> = Vec::new();
-        loop {
-            let (event, key_span) = self.expect(span)?;
-            if matches!(event, Event::MappingEnd) {
-                break;
+    /// Later entries replace earlier ones. As in go-yaml, but not in the specification, that holds for `<<` too.
+    fn fill(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
+        // Replacing a merged key is what merging is for, so then the map cannot tell what is a duplicate.
+        let merges = !map.is_empty() || entries.iter().any(|(key, _)| key.is_merge_key());
+        let mut written = merges.then(HashSet::new);
+        for (key_node, node) in entries {
+            if key_node.is_merge_key() {
+                for source in node.merged().iter().rev() {
+                    let Content::Mapping(entries) = &source.content else {
+                        return Err(source.error("map merge requires map or sequence of maps as the value"));
+                    };
+                    self.fill(map, entries)?;
+                }
+                continue;
             }
-            let (key, merge) = self.node(event, &key_span, depth + 1)?;
-            let key = key_text(key).map_err(|m| wrong(m, &key_span))?;
-            self.path.push(if self.path.is_empty() { key.to_string() } else { format!(".{key}") });
-            let (event, value_span) = self.expect(span)?;
-            let (value, _) = self.node(event, &value_span, depth + 1)?;
-            if merge {
-                match value {
-                    Value::Map(_) => merged.push(value),
-                    Value::List(items) if items.iter().all(|i| i.as_map().is_some()) => merged.extend(items),
-                    _ => return Err(wrong("map merge requires map or sequence of maps as the value", &value_span)),
-                }
-            } else if map.insert(key, value).is_some() {
+            let key = key_node.key()?;
+            self.path.push(Step::Key(key.clone()));
+            let replaced = map.insert(key.clone(), self.value(node)?).is_some();
+            if written.as_mut().map_or(replaced, |written| !written.insert(key.clone())) {
                 if self.repeated.len() < DUPLICATES_MAX {
-                    let key = self.path.last().map_or("", |key| key.trim_start_matches('.'));
-                    self.repeated.push((key_span.start.line(), key.to_owned()));
+                    self.repeated.push((node.line, key.to_string()));
                 }
-                self.duplicates.add(|| self.path.concat());
+                self.duplicates.add(|| path_text(&self.path));
             }
             self.path.pop();
         }
-        for mut source in merged {
-            for (k, v) in std::mem::take(source.make_map()) {
-                if !map.contains_key(&k) {
-                    map.insert(k, v);
-                }
-            }
-        }
-        Ok(Value::Map(map))
+        Ok(())
     }
 }
 
-/// Converts keys to strings, like sigs.k8s.io/yaml.
-fn key_text(key: Value) -> Result<Str, String> {
-    match key {
-        Value::Str(s) => Ok(s),
-        Value::Int(_) | Value::Float(_) | Value::Bool(_) => Ok(Str::from(key.to_string())),
-        other => Err(format!("unsupported map key of type: {}", other.type_name())),
+fn path_text(path: &[Step]) -> String {
+    let mut text = String::new();
+    for (at, step) in path.iter().enumerate() {
+        let _ = match step {
+            Step::Index(index) => write!(text, "[{index}]"),
+            Step::Key(key) => write!(text, "{}{key}", if at == 0 { "" } else { "." }),
+        };
+    }
+    text
+}
+
+/// Go's `%g` for 32 bits.
+fn float_key(key: f64) -> String {
+    let key = key as f32;
+    let scientific = format!("{key:e}");
+    match scientific.split_once('e').and_then(|(digits, exponent)| Some((digits, exponent.parse::<i32>().ok()?))) {
+        Some((_, -4..6)) => key.to_string(),
+        Some((digits, exponent)) => format!("{digits}e{exponent:+03}"),
+        None => scientific.replace("inf", ".inf"),
     }
 }
 
-fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Scalar, String> {
-    let tag = tag.map(|t| t.trim_start_matches("!<").trim_end_matches('>'));
-    let core = tag.map(|t| t.strip_prefix(CORE).or_else(|| t.strip_prefix("!!")).unwrap_or(t));
-    let resolved = match core {
-        None if !plain => return Ok(Scalar::Value(text.into())),
-        Some("str" | "!") => return Ok(Scalar::Value(text.into())),
-        Some("binary") => {
-            let bytes = base64::engine::general_purpose::STANDARD.decode(text.split_whitespace().collect::<String>());
-            let bytes = bytes.map_err(|_| "!!binary value contains invalid base64 data".to_owned())?;
-            return Ok(Scalar::Value(String::from_utf8_lossy(&bytes).into_owned().into()));
-        }
-        _ if text == "<<" && plain => return Ok(Scalar::Merge),
-        _ => resolve(text)?,
+fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
+    let (tag, fits): (&str, fn(&Value) -> bool) = match tag {
+        None if plain => return resolve(text),
+        Some("binary") => return binary(text),
+        Some(tag @ "bool") => (tag, |value| matches!(value, Value::Bool(_))),
+        Some(tag @ "null") => (tag, Value::is_null),
+        Some(tag @ ("int" | "float")) => (tag, |value| value.as_f64().is_some()),
+        _ => return Ok(text.into()),
     };
-    let fits = match core {
-        Some("bool") => matches!(resolved, Value::Bool(_)),
-        Some("int") => matches!(resolved, Value::Int(_)),
-        Some("float") => resolved.as_f64().is_some(),
-        Some("null") => resolved.is_null(),
-        _ => true,
-    };
-    if fits {
-        Ok(Scalar::Value(resolved))
+    let value = resolve(text)?;
+    if fits(&value) && (tag != "int" || integer(&text.replace('_', "")).is_some()) {
+        Ok(value)
     } else {
-        Err(format!("cannot decode `{text}` as a !!{}", core.unwrap_or("")))
+        Err(format!("cannot decode `{text}` as a !!{tag}"))
+    }
+}
+
+/// Each byte that is not UTF-8 becomes U+FFFD, as in Go's JSON.
+fn binary(text: &str) -> Result<Value, String> {
+    let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
+    let bytes =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, config).decode(text.split_whitespace().collect::<String>());
+    let mut decoded = String::new();
+    for chunk in bytes.map_err(|_| "!!binary value contains invalid base64 data")?.utf8_chunks() {
+        decoded.push_str(chunk.valid());
+        decoded.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    Ok(decoded.into())
+}
+
+/// The usual spelling of a float that JSON lacks.
+fn not_finite(text: &str) -> Option<&'static str> {
+    match text {
+        ".nan" | ".NaN" | ".NAN" => Some(".nan"),
+        ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Some(".inf"),
+        "-.inf" | "-.Inf" | "-.INF" => Some("-.inf"),
+        _ => None,
     }
 }
 
@@ -230,14 +226,17 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
             return Ok(Value::Bool(false));
         }
         "" | "~" | "null" | "Null" | "NULL" => return Ok(Value::Null),
-        ".nan" | ".NaN" | ".NAN" => return Err("unsupported value: NaN".to_owned()),
-        ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => return Err("unsupported value: +Inf".to_owned()),
-        "-.inf" | "-.Inf" | "-.INF" => return Err("unsupported value: -Inf".to_owned()),
         _ => {}
+    }
+    match not_finite(text) {
+        Some(".nan") => return Err("unsupported value: NaN".to_owned()),
+        Some(".inf") => return Err("unsupported value: +Inf".to_owned()),
+        Some(_) => return Err("unsupported value: -Inf".to_owned()),
+        None => {}
     }
     let first = text.as_bytes()[0];
     let number = match first {
-        b'.' => float(text),
+        b'.' if separates_digits(text) => float(&text.replace('_', "")),
         b'+' | b'-' | b'0'..=b'9' => {
             let bare = text.replace('_', "");
             integer(&bare).or_else(|| float(&bare))
@@ -247,9 +246,15 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
     Ok(number.unwrap_or_else(|| text.into()))
 }
 
+/// Whether each underscore is between two digits.
+fn separates_digits(text: &str) -> bool {
+    let is_digit = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_digit);
+    text.match_indices('_').all(|(at, _)| at > 0 && is_digit(at - 1) && is_digit(at + 1))
+}
+
 /// strconv.ParseInt with base 0: 0x, 0o, 0b and a bare leading 0 for octal.
 fn integer(text: &str) -> Option<Value> {
-    let (negative, digits) = match text.as_bytes()[0] {
+    let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
         _ => (false, text),
@@ -269,7 +274,7 @@ fn integer(text: &str) -> Option<Value> {
     let signed = if negative { -i128::from(magnitude) } else { i128::from(magnitude) };
     match i64::try_from(signed) {
         Ok(n) => Some(Value::Int(n)),
-        Err(_) if negative => None,
+        Err(_) if text.starts_with(['+', '-']) => None,
         // Above i64 it is an unsigned integer, which becomes a float in JSON, as in Kubernetes.
         Err(_) => Some(Value::Float(magnitude as f64)),
     }
@@ -294,7 +299,6 @@ fn float(text: &str) -> Option<Value> {
     let f = if good { text.parse::<f64>().ok().filter(|f| f.is_finite())? } else { return None };
     let mut shown = Vec::new();
     json::write_f64(f, &mut shown);
-    let negative_zero = f == 0.0 && f.is_sign_negative();
-    let whole = std::str::from_utf8(&shown).ok().filter(|_| !negative_zero).and_then(|s| s.parse().ok());
+    let whole = std::str::from_utf8(&shown).ok().and_then(|s| s.parse().ok());
     Some(whole.map_or(Value::Float(f), Value::Int))
 }

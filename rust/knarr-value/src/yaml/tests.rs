@@ -66,6 +66,54 @@ fn duplicates_are_reported_by_path() {
 }
 
 #[test]
+fn a_key_that_replaces_a_merged_one_is_no_duplicate() {
+    let parsed = parse_all(b"a: 1\n<<: [{a: 2, b: 2}, {a: 3, c: 3}]\nb: 4\nc: 5\nc: 6\n").unwrap().remove(0);
+    assert_eq!(parsed.value, value!({"a": 2, "b": 4, "c": 6}));
+    assert_eq!((parsed.duplicates, parsed.repeated), (vec!["c".to_owned()], vec![(5, "c".to_owned())]));
+}
+
+#[test]
+fn json_and_yaml_1_2_are_accepted_where_go_yaml_rejects_them() {
+    let long = "k".repeat(2000);
+    for (text, expected) in [
+        (r#"["\/", "\ud83d\ude00"]"#, value!(["/", "😀"])),
+        ("{\"a\"\n: 1}", value!({"a": 1})),
+        (&format!("{{\"{long}\":1}}"), value!({(long.as_str()): 1})),
+        ("a: b\n\t\n\t# note\nc:\n-\td\n", value!({"a": "b", "c": ["d"]})),
+        ("a: |\n  \tb\n", value!({"a": "\tb\n"})),
+        ("[::1, http://a/?b, {c: ?d}]", value!(["::1", "http://a/?b", {"c": "?d"}])),
+        ("%YAML 1.2\n---\n[&a.b 1, *a.b]", value!([1, 1])),
+    ] {
+        assert_eq!(one(text), expected, "of {text}");
+    }
+}
+
+#[test]
+fn text_after_a_document_is_an_error() {
+    for text in ["  a: 1\nb: 2\n", "{a: 1}\nb\n"] {
+        let error = parse_all(text.as_bytes()).unwrap_err();
+        assert_eq!(error.to_string(), "yaml: line 2: did not find expected <document start>");
+    }
+}
+
+#[test]
+fn utf16_is_recognized_by_its_byte_order_mark() {
+    for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let input: Vec<u8> = "\u{feff}a: é😀".encode_utf16().flat_map(bytes).collect();
+        assert_eq!(parse_all(&input).unwrap()[0].value, value!({"a": "é😀"}));
+        assert!(parse_all(&input[..input.len() - 1]).is_err());
+    }
+}
+
+#[test]
+fn a_path_leads_to_its_line() {
+    let root =
+        nodes(b"# head\nbase: &base\n  k: 1\nlist:\n- a\n- k: 2\n  <<: *base\n  own:\n    3\n").unwrap().remove(0);
+    let line = |last: &str| root.line_of(&[Step::Key("list".into()), Step::Index(1), Step::Key(last.into())]);
+    assert_eq!((root.line_of(&[]), line("own"), line("k"), line("missing")), (2, 8, 3, 6));
+}
+
+#[test]
 fn errors_say_where() {
     for text in ["a: b: c", "a: [1", "a:\n\tb: 1", "a: *nowhere", "a: .nan", "{[1]: 2}", "a: 'x", "%", "<<: 1"] {
         match parse_all(text.as_bytes()) {
@@ -90,8 +138,7 @@ fn depth_and_aliases_are_bounded() {
     assert!(parse_all(laughs.as_bytes()).unwrap_err().to_string().contains("excessive aliasing"));
 }
 
-/// The value of an anchor is stored, and anchors may be nested: 200 of them would store the values 200 times. An alias
-/// is one value, but that may be as large as the body.
+/// An alias is one value, but that may be as large as the body. Anchors copy nothing, even if they are nested.
 #[test]
 fn copies_are_bounded_by_their_bytes() {
     let excessive = |text: String| parse_all(text.as_bytes()).unwrap_err().to_string().contains("excessive aliasing");
@@ -103,8 +150,8 @@ fn copies_are_bounded_by_their_bytes() {
         let open: String = (0..depth).map(|i| format!("&a{i} [")).collect();
         format!("{open}{}{}", "0,".repeat(values), "]".repeat(depth))
     };
-    assert!(excessive(nested(200, 100_000)));
-    assert!(parse_all(nested(200, 100).as_bytes()).is_ok());
+    assert!(parse_all(nested(200, 100_000).as_bytes()).is_ok());
+    assert!(excessive(format!("%TAG !a! {long}\n---\n[{}]", "!a!b c,".repeat(1000))));
     // One may be as large as a body.
     assert!(parse_all(nested(1, 1_000_000).as_bytes()).is_ok());
 }

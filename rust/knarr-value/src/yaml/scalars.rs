@@ -1,0 +1,228 @@
+//! The text of plain, quoted and block scalars. `parent` is the column of the enclosing block collection.
+
+use super::cursor::{Cursor, END, ends_word, is_blank, is_flow_indicator};
+use crate::{Error, Str};
+
+/// The line breaks between two pieces of a scalar.
+#[derive(Default)]
+struct Breaks {
+    /// The one that ends the last piece's line.
+    first: Option<char>,
+    /// Those of the empty lines after it.
+    empty_lines: String,
+}
+
+impl Breaks {
+    fn add(&mut self, line_break: char) {
+        match self.first {
+            None => self.first = Some(line_break),
+            Some(_) => self.empty_lines.push(line_break),
+        }
+    }
+
+    /// A single break becomes a space. Of several, the first is dropped.
+    fn fold_into(self, text: &mut Str) {
+        match self.first {
+            Some('\n') if self.empty_lines.is_empty() => text.push(' '),
+            Some('\n') => text.push_str(&self.empty_lines),
+            _ => self.keep_in(text),
+        }
+    }
+
+    fn keep_in(self, text: &mut Str) {
+        text.extend(self.first);
+        text.push_str(&self.empty_lines);
+    }
+}
+
+/// Reads a scalar without quotes, and the white space after it. Also returns whether that has ended the line.
+pub(super) fn plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
+    let indent = parent.map_or(0, |column| column + 1);
+    let (mut text, mut blanks, mut breaks) = (Str::default(), "", Breaks::default());
+    while !cursor.at_document_marker() && cursor.peek() != '#' {
+        let word = plain_word(cursor, in_flow);
+        if word.is_empty() {
+            break;
+        }
+        if breaks.first.is_none() {
+            text.push_str(blanks);
+        }
+        std::mem::take(&mut breaks).fold_into(&mut text);
+        text.push_str(word);
+        blanks = cursor.take_while(is_blank);
+        while let Some(line_break) = cursor.take_break() {
+            breaks.add(line_break);
+            cursor.take_while(|c| c == ' ');
+            let (mark, is_tab) = (cursor.mark, cursor.peek() == '\t');
+            cursor.take_while(is_blank);
+            if is_tab && mark.column < indent && !in_flow && !cursor.clone().skip_empty_rest() {
+                return Err(mark.error("found a tab character that violates indentation"));
+            }
+        }
+        if !in_flow && cursor.mark.column < indent {
+            break;
+        }
+    }
+    Ok((text, breaks.first.is_some()))
+}
+
+fn plain_word<'t>(cursor: &mut Cursor<'t>, in_flow: bool) -> &'t str {
+    let start = cursor.rest;
+    loop {
+        let c = cursor.peek();
+        if ends_word(c) || (c == ':' && ends_word(cursor.peek_at(1))) || (in_flow && is_flow_indicator(c)) {
+            return &start[..start.len() - cursor.rest.len()];
+        }
+        cursor.take();
+    }
+}
+
+/// Reads a scalar in single or double quotes. Its later lines need no indentation.
+pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
+    let start = cursor.mark;
+    let quote = cursor.take();
+    let mut text = Str::default();
+    loop {
+        if cursor.at_document_marker() {
+            return Err(cursor.mark.error("found unexpected document indicator"));
+        }
+        text.push_str(cursor.take_while(|c| c != quote && !is_blank(c) && (c != '\\' || quote == '\'')));
+        match cursor.peek() {
+            END => return Err(start.error("found unexpected end of stream")),
+            c if c == quote => {
+                cursor.take();
+                if quote == '"' || cursor.peek() != '\'' {
+                    return Ok(text);
+                }
+                text.push(cursor.take());
+            }
+            '\\' => {
+                cursor.take();
+                if cursor.take_break().is_some() {
+                    breaks_in_quotes(cursor).keep_in(&mut text);
+                } else {
+                    text.push(escape(cursor)?);
+                }
+            }
+            _ => {
+                let blanks = cursor.take_while(is_blank);
+                let breaks = breaks_in_quotes(cursor);
+                if breaks.first.is_none() {
+                    text.push_str(blanks);
+                }
+                breaks.fold_into(&mut text);
+            }
+        }
+    }
+}
+
+fn breaks_in_quotes(cursor: &mut Cursor<'_>) -> Breaks {
+    let mut breaks = Breaks::default();
+    loop {
+        cursor.take_while(is_blank);
+        let Some(line_break) = cursor.take_break() else { return breaks };
+        breaks.add(line_break);
+    }
+}
+
+/// Reads what follows a backslash. JSON's `\/` and surrogate pairs are accepted too.
+fn escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
+    let start = cursor.mark;
+    let code = match cursor.take() {
+        c @ (' ' | '\t' | '"' | '\'' | '\\' | '/') => c.into(),
+        '0' => 0,
+        'a' => 7,
+        'b' => 8,
+        't' => 9,
+        'n' => 10,
+        'v' => 11,
+        'f' => 12,
+        'r' => 13,
+        'e' => 27,
+        'N' => 0x85,
+        '_' => 0xa0,
+        'L' => 0x2028,
+        'P' => 0x2029,
+        'x' => hexadecimal(cursor, 2)?,
+        'U' => hexadecimal(cursor, 8)?,
+        'u' => match hexadecimal(cursor, 4)? {
+            high @ 0xd800..0xdc00 if cursor.rest.starts_with("\\u") => {
+                cursor.take();
+                cursor.take();
+                match hexadecimal(cursor, 4)? {
+                    low @ 0xdc00..0xe000 => 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00),
+                    _ => high,
+                }
+            }
+            code => code,
+        },
+        _ => return Err(start.error("found unknown escape character")),
+    };
+    char::from_u32(code).ok_or_else(|| start.error("found invalid Unicode character escape code"))
+}
+
+fn hexadecimal(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
+    let start = cursor.mark;
+    let code = (0..digits).try_fold(0, |code, _| Some(code << 4 | cursor.take().to_digit(16)?));
+    // The spelling is go-yaml's.
+    code.ok_or_else(|| start.error("did not find expected hexdecimal number"))
+}
+
+/// Reads a scalar that begins with `|` or `>`.
+pub(super) fn block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<Str, Error> {
+    let folded = cursor.take() == '>';
+    let (mut chomping, mut indent) = (None, None);
+    loop {
+        match cursor.peek() {
+            '+' | '-' if chomping.is_none() => chomping = Some(cursor.take()),
+            '0' if indent.is_none() => return Err(cursor.mark.error("found an indentation indicator equal to 0")),
+            '1'..='9' if indent.is_none() => {
+                indent = cursor.take().to_digit(10).map(|more| parent.unwrap_or(0) + more as usize);
+            }
+            _ => break,
+        }
+    }
+    if !cursor.skip_empty_rest() {
+        return Err(cursor.mark.error("did not find expected comment or line break"));
+    }
+    cursor.take_break();
+
+    let mut breaks = Breaks::default();
+    let deepest = skip_indentation(cursor, indent.unwrap_or(usize::MAX), &mut breaks);
+    let indent = indent.unwrap_or_else(|| deepest.max(parent.unwrap_or(0) + 1));
+    let (mut text, mut last_folds) = (Str::default(), false);
+    while cursor.mark.column == indent && cursor.peek() != END {
+        let folds = folded && !is_blank(cursor.peek());
+        if folds && last_folds {
+            breaks.fold_into(&mut text);
+        } else {
+            breaks.keep_in(&mut text);
+        }
+        last_folds = folds;
+        text.push_str(cursor.take_while(|_| true));
+        breaks = Breaks { first: cursor.take_break(), empty_lines: String::new() };
+        skip_indentation(cursor, indent, &mut breaks);
+    }
+    if cursor.peek() == '\t' {
+        return Err(cursor.mark.error("found a tab character where an indentation space is expected"));
+    }
+    match chomping {
+        Some('+') => breaks.keep_in(&mut text),
+        Some(_) => {}
+        None => text.extend(breaks.first),
+    }
+    Ok(text)
+}
+
+/// Skips empty lines, and at most `indent` spaces of the next line. Returns the most spaces that a line had.
+fn skip_indentation(cursor: &mut Cursor<'_>, indent: usize, breaks: &mut Breaks) -> usize {
+    let mut deepest = 0;
+    loop {
+        while cursor.mark.column < indent && cursor.peek() == ' ' {
+            cursor.take();
+        }
+        deepest = deepest.max(cursor.mark.column);
+        let Some(line_break) = cursor.take_break() else { return deepest };
+        breaks.empty_lines.push(line_break);
+    }
+}

@@ -1,0 +1,337 @@
+//! Splits YAML text into tokens. Indentation becomes tokens too, so that the grammar in `tree` needs no columns:
+//!
+//! ```text
+//!   a:          BlockMapping Key Scalar(a) Value
+//!     - b       BlockSequence Item Scalar(b) BlockEnd
+//!   c: [d]      Key Scalar(c) Value Open([) Scalar(d) Close(]) BlockEnd End
+//! ```
+//!
+//! Only the colon shows that `a` is a key. So a token that may begin a key waits in a queue until its line ends, and
+//! the colon inserts `Key` in front of it.
+
+use std::collections::VecDeque;
+
+use super::cursor::{Cursor, END, Mark, ends_word, is_blank, is_flow_indicator};
+use super::scalars;
+use crate::{Error, Str};
+
+/// The longest key without `?` (YAML 1.1, 4.6.2).
+const KEY_CHARS_MAX: usize = 1024;
+const NO_TOKEN: &str = "found character that cannot start any token";
+const NO_COLON: &str = "could not find expected ':'";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Token<'t> {
+    /// The rest of a line that begins with `%`.
+    Directive(&'t str),
+    DocumentStart,
+    DocumentEnd,
+    BlockSequence,
+    BlockMapping,
+    BlockEnd,
+    Open(char),
+    Close(char),
+    Comma,
+    Item,
+    Key,
+    Value,
+    Anchor(&'t str),
+    Alias(&'t str),
+    /// What follows the first `!`.
+    Tag(&'t str),
+    Scalar {
+        text: Str,
+        plain: bool,
+    },
+    End,
+}
+
+struct Queued<'t> {
+    token: Token<'t>,
+    mark: Mark,
+    may_be_key: bool,
+}
+
+/// A token that begins a key if a colon follows in its line.
+#[derive(Clone, Copy)]
+struct Candidate {
+    /// How many tokens precede it.
+    number: usize,
+    mark: Mark,
+    /// It is in the column of a block collection, where nothing else can be.
+    required: bool,
+}
+
+pub(super) struct Tokens<'t> {
+    cursor: Cursor<'t>,
+    queue: VecDeque<Queued<'t>>,
+    taken: usize,
+    /// The columns of the open block collections.
+    indents: Vec<usize>,
+    candidate: Option<Candidate>,
+    /// For each open flow collection, the candidate outside it.
+    outer: Vec<Option<Candidate>>,
+    key_allowed: bool,
+    /// The last token opened a flow collection, or was a comma or a colon.
+    before_node: bool,
+}
+
+impl<'t> Tokens<'t> {
+    pub fn new(text: &'t str) -> Result<Self, Error> {
+        Ok(Tokens {
+            cursor: Cursor::new(text)?,
+            queue: VecDeque::new(),
+            taken: 0,
+            indents: Vec::new(),
+            candidate: None,
+            outer: Vec::new(),
+            key_allowed: true,
+            before_node: false,
+        })
+    }
+
+    pub fn peek(&mut self) -> Result<(&Token<'t>, Mark), Error> {
+        while self.queue.front().is_none_or(|next| next.may_be_key && self.is_near(next.mark)) {
+            self.scan()?;
+        }
+        let outermost = self.outer.first().unwrap_or(&self.candidate);
+        if let Some(key) = outermost.filter(|key| key.required && key.number == self.taken) {
+            return Err(key.mark.error(NO_COLON));
+        }
+        Ok((&self.queue[0].token, self.queue[0].mark))
+    }
+
+    pub fn take(&mut self) -> Result<(Token<'t>, Mark), Error> {
+        let mark = self.peek()?.1;
+        self.taken += 1;
+        Ok((self.queue.pop_front().map_or(Token::End, |next| next.token), mark))
+    }
+
+    /// Takes the next token if it is `token`.
+    pub fn take_if(&mut self, token: &Token<'_>) -> Result<Option<Mark>, Error> {
+        if self.peek()?.0 == token { Ok(Some(self.take()?.1)) } else { Ok(None) }
+    }
+
+    fn in_flow(&self) -> bool {
+        !self.outer.is_empty()
+    }
+
+    /// Whether a colon here could belong to a key that begins at `mark`.
+    fn is_near(&self, mark: Mark) -> bool {
+        mark.line == self.cursor.mark.line && self.cursor.mark.chars <= mark.chars + KEY_CHARS_MAX
+    }
+
+    fn push(&mut self, token: Token<'t>, mark: Mark) {
+        self.before_node = matches!(token, Token::Open(_) | Token::Comma | Token::Value);
+        self.queue.push_back(Queued { token, mark, may_be_key: false });
+    }
+
+    /// Adds the next token of the text to the queue, after those that its indentation implies.
+    fn scan(&mut self) -> Result<(), Error> {
+        self.skip_space()?;
+        let mark = self.cursor.mark;
+        self.close_blocks(mark.column + 1);
+        let (c, next) = (self.cursor.peek(), self.cursor.peek_at(1));
+        if c == END || (c == '%' && mark.column == 0) || self.cursor.at_document_marker() {
+            return self.scan_between_documents(c);
+        }
+        // `[::1]` and `{a: ?b}`: go-yaml rejects them, YAML 1.2 reads text.
+        let is_text = self.before_node && !is_flow_indicator(next);
+        let follows_colon = is_text && !self.key_allowed;
+        let (token, key_allowed) = match c {
+            ']' | '}' => (Token::Close(c), false),
+            ',' => (Token::Comma, true),
+            '-' if ends_word(next) => {
+                self.open_block(Token::BlockSequence, "block sequence entries")?;
+                (Token::Item, true)
+            }
+            '?' if ends_word(next) || (self.in_flow() && !follows_colon) => {
+                self.open_block(Token::BlockMapping, "mapping keys")?;
+                (Token::Key, !self.in_flow())
+            }
+            ':' if ends_word(next) || (self.in_flow() && !is_text) => {
+                let has_key = self.confirm_key();
+                if !has_key {
+                    self.drop_candidate()?;
+                    self.open_block(Token::BlockMapping, "mapping values")?;
+                }
+                (Token::Value, !has_key && !self.in_flow())
+            }
+            '|' | '>' if !self.in_flow() => {
+                self.drop_candidate()?;
+                let text = scalars::block(&mut self.cursor, self.indents.last().copied())?;
+                self.key_allowed = true;
+                self.push(Token::Scalar { text, plain: false }, mark);
+                return Ok(());
+            }
+            '|' | '>' | '%' | '@' | '`' => return Err(mark.error(NO_TOKEN)),
+            _ => return self.scan_node(c),
+        };
+        self.drop_candidate()?;
+        if matches!(token, Token::Close(_)) {
+            self.candidate = self.outer.pop().flatten();
+        }
+        self.cursor.take();
+        self.key_allowed = key_allowed;
+        self.push(token, mark);
+        Ok(())
+    }
+
+    fn scan_between_documents(&mut self, c: char) -> Result<(), Error> {
+        let mut mark = self.cursor.mark;
+        self.close_blocks(0);
+        self.drop_candidate()?;
+        self.key_allowed = false;
+        let token = match c {
+            END => {
+                // An unclosed flow collection must not wait for a colon.
+                self.queue.iter_mut().for_each(|queued| queued.may_be_key = false);
+                // An error at the end names the last line, not the one after it.
+                mark.line -= usize::from(mark.column == 0 && mark.line > 1);
+                Token::End
+            }
+            '%' => Token::Directive(&self.cursor.take_while(|_| true)[1..]),
+            _ if self.cursor.take_while(|each| each == c) == "---" => Token::DocumentStart,
+            _ => Token::DocumentEnd,
+        };
+        self.push(token, mark);
+        Ok(())
+    }
+
+    /// Scans a token that can begin a node, and so a key.
+    fn scan_node(&mut self, c: char) -> Result<(), Error> {
+        let mark = self.cursor.mark;
+        let may_be_key = std::mem::take(&mut self.key_allowed);
+        if may_be_key {
+            self.drop_candidate()?;
+            let required = !self.in_flow() && self.indents.last() == Some(&mark.column);
+            self.candidate = Some(Candidate { number: self.taken + self.queue.len(), mark, required });
+        }
+        let token = match c {
+            '[' | '{' => {
+                self.outer.push(self.candidate.take());
+                self.key_allowed = true;
+                Token::Open(self.cursor.take())
+            }
+            '&' => Token::Anchor(self.name()?),
+            '*' => Token::Alias(self.name()?),
+            '!' => Token::Tag(self.tag()?),
+            '\'' | '"' => Token::Scalar { text: scalars::quoted(&mut self.cursor)?, plain: false },
+            _ => {
+                let (parent, in_flow) = (self.indents.last().copied(), self.in_flow());
+                let (text, ended_line) = scalars::plain(&mut self.cursor, parent, in_flow)?;
+                self.key_allowed = ended_line;
+                Token::Scalar { text, plain: true }
+            }
+        };
+        self.before_node = matches!(token, Token::Open(_));
+        self.queue.push_back(Queued { token, mark, may_be_key });
+        Ok(())
+    }
+
+    /// The name after `&` or `*`. Where go-yaml would reject it, it extends as far as in YAML 1.2.
+    fn name(&mut self) -> Result<&'t str, Error> {
+        self.cursor.take();
+        let start = self.cursor.clone();
+        let mut name = self.cursor.take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+        if name.is_empty() || !"?:%@`".contains(self.cursor.peek()) {
+            self.cursor = start;
+            name = self.cursor.take_while(|c| !is_blank(c) && !is_flow_indicator(c));
+        }
+        if name.is_empty() || matches!(self.cursor.peek(), '[' | '{') {
+            return Err(self.cursor.mark.error("did not find expected alphabetic or numeric character"));
+        }
+        Ok(name)
+    }
+
+    fn tag(&mut self) -> Result<&'t str, Error> {
+        self.cursor.take();
+        let brackets = if self.cursor.peek() == '<' { "<>" } else { "" };
+        let in_uri = |c: char| c.is_ascii_alphanumeric() || "-_;/?:@&=+$,.!~*'()[]%".contains(c);
+        let tag = self.cursor.take_while(|c| in_uri(c) || brackets.contains(c));
+        if !ends_word(self.cursor.peek()) {
+            return Err(self.cursor.mark.error("did not find expected whitespace or line break"));
+        }
+        Ok(tag)
+    }
+
+    /// Skips blanks, comments and line breaks. A tab may separate tokens, but may not indent.
+    fn skip_space(&mut self) -> Result<(), Error> {
+        loop {
+            if self.cursor.mark.column == 0 && self.indents.is_empty() {
+                self.cursor.rest = self.cursor.rest.trim_start_matches('\u{feff}');
+            }
+            if !self.cursor.skip_empty_rest() {
+                break;
+            }
+            if self.cursor.take_break().is_none() {
+                return Ok(());
+            }
+            self.key_allowed |= !self.in_flow();
+        }
+        self.cursor.take_while(|c| c == ' ');
+        if self.cursor.peek() == '\t' && self.key_allowed && !self.in_flow() {
+            if self.indents.last() >= Some(&self.cursor.mark.column) {
+                return Err(self.cursor.mark.error(NO_TOKEN));
+            }
+            self.key_allowed = false;
+        }
+        self.cursor.take_while(is_blank);
+        Ok(())
+    }
+
+    /// A colon has been found. Returns whether it makes the candidate a key.
+    fn confirm_key(&mut self) -> bool {
+        let Some(key) = self.candidate.filter(|key| self.is_near(key.mark) && key.number >= self.taken) else {
+            return false;
+        };
+        self.candidate = None;
+        let at = key.number - self.taken;
+        self.queue[at].may_be_key = false;
+        self.queue.insert(at, Queued { token: Token::Key, mark: key.mark, may_be_key: false });
+        if self.indent_to(key.mark.column) {
+            self.queue.insert(at, Queued { token: Token::BlockMapping, mark: key.mark, may_be_key: false });
+        }
+        true
+    }
+
+    fn drop_candidate(&mut self) -> Result<(), Error> {
+        let Some(key) = self.candidate.take() else { return Ok(()) };
+        if key.required {
+            return Err(key.mark.error(NO_COLON));
+        }
+        if let Some(queued) = key.number.checked_sub(self.taken).and_then(|at| self.queue.get_mut(at)) {
+            queued.may_be_key = false;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a block collection begins in `column`.
+    fn indent_to(&mut self, column: usize) -> bool {
+        let deeper = !self.in_flow() && self.indents.last() < Some(&column);
+        if deeper {
+            self.indents.push(column);
+        }
+        deeper
+    }
+
+    /// Handles the indentation of `-`, `?` or `:`.
+    fn open_block(&mut self, token: Token<'t>, what: &str) -> Result<(), Error> {
+        let mark = self.cursor.mark;
+        if !self.in_flow() && !self.key_allowed {
+            return Err(mark.error(format!("{what} are not allowed in this context")));
+        }
+        if self.indent_to(mark.column) {
+            self.push(token, mark);
+        }
+        Ok(())
+    }
+
+    /// Ends the block collections in `column` and to its right.
+    fn close_blocks(&mut self, column: usize) {
+        while !self.in_flow() && self.indents.last() >= Some(&column) {
+            self.indents.pop();
+            self.push(Token::BlockEnd, self.cursor.mark);
+        }
+    }
+}

@@ -1,0 +1,317 @@
+//! The syntax tree of a document, and the grammar that builds it from tokens.
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use super::cursor::Mark;
+use super::tokens::{Token, Tokens};
+use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
+use crate::json::DEPTH_MAX;
+use crate::{Error, Str, Value};
+
+/// The prefix that `!!` stands for.
+pub(super) const CORE: &str = "tag:yaml.org,2002:";
+
+/// A node as it is written. An alias is a copy of its anchor's node; collections are shared, so that is cheap.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// Counts from 1.
+    pub line: usize,
+    /// The tag in its full form, if one is written.
+    pub tag: Option<Arc<String>>,
+    pub content: Content,
+}
+
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// `plain`: without quotes, and not a block. Only then can the text mean a number, a boolean or null.
+    Scalar {
+        text: Str,
+        plain: bool,
+    },
+    Sequence(Arc<[Node]>),
+    /// With duplicate keys and merge keys.
+    Mapping(Arc<[(Node, Node)]>),
+}
+
+impl Node {
+    fn new(content: Content, mark: Mark) -> Node {
+        Node { line: mark.line, tag: None, content }
+    }
+
+    fn empty(mark: Mark) -> Node {
+        Node::new(Content::Scalar { text: Str::default(), plain: true }, mark)
+    }
+}
+
+/// What may follow in the place of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Flow,
+    Block,
+    /// In a block mapping, where a sequence need not be indented.
+    Entry,
+}
+
+struct Anchored {
+    node: Node,
+    /// The approximate memory of its value.
+    bytes: usize,
+    /// How many levels of collections it has.
+    height: usize,
+}
+
+struct Parser<'t> {
+    tokens: Tokens<'t>,
+    /// None while the anchor's node is being read.
+    anchors: HashMap<&'t str, Option<Anchored>>,
+    /// From `%TAG`: handles without their first `!`, and prefixes.
+    handles: HashMap<&'t str, &'t str>,
+    /// The approximate memory of the values of all nodes so far.
+    bytes: usize,
+    /// The bytes that aliases and tags may still add.
+    copies_left: usize,
+    /// The deepest level that the current node has reached.
+    deepest: usize,
+}
+
+/// The root nodes of all documents, also of empty ones.
+pub(super) fn documents(text: &str) -> Result<Vec<Node>, Error> {
+    let mut parser = Parser {
+        tokens: Tokens::new(text)?,
+        anchors: HashMap::new(),
+        handles: HashMap::new(),
+        bytes: 0,
+        copies_left: COPIED_BYTES_BASE + COPIED_BYTES_PER_BYTE * text.len(),
+        deepest: 0,
+    };
+    let mut roots = Vec::new();
+    loop {
+        while parser.tokens.take_if(&Token::DocumentEnd)?.is_some() {}
+        if *parser.tokens.peek()?.0 == Token::End {
+            return Ok(roots);
+        }
+        roots.push(parser.document()?);
+    }
+}
+
+fn ends_document(token: &Token<'_>) -> bool {
+    matches!(token, Token::Directive(_) | Token::DocumentStart | Token::DocumentEnd | Token::End)
+}
+
+impl<'t> Parser<'t> {
+    fn document(&mut self) -> Result<Node, Error> {
+        (self.anchors, self.handles) = Default::default();
+        let mut needs_start = false;
+        while let (&Token::Directive(line), _) = self.tokens.peek()? {
+            self.tokens.take()?;
+            needs_start = true;
+            if let ["TAG", handle, prefix] = line.split_whitespace().take(3).collect::<Vec<_>>()[..] {
+                self.handles.insert(handle.strip_prefix('!').unwrap_or(handle), prefix);
+            }
+        }
+        let start = self.tokens.take_if(&Token::DocumentStart)?;
+        let (next, mark) = self.tokens.peek()?;
+        let root = match start {
+            None if needs_start => return Err(mark.error("did not find expected <document start>")),
+            Some(start) if ends_document(next) => Node::empty(start),
+            _ => self.node(Place::Block, 0)?,
+        };
+        // go-yaml stops here, and so drops what is indented less than the first line.
+        let (next, mark) = self.tokens.peek()?;
+        if ends_document(next) { Ok(root) } else { Err(mark.error("did not find expected <document start>")) }
+    }
+
+    /// `depth`: how many collections enclose the node.
+    fn node(&mut self, place: Place, depth: usize) -> Result<Node, Error> {
+        let (first, start) = self.tokens.peek()?;
+        if let Token::Alias(name) = *first {
+            self.tokens.take()?;
+            return self.alias(name, start, depth);
+        }
+        let (mut anchor, mut tag) = (None, None);
+        loop {
+            match self.tokens.peek()? {
+                (&Token::Anchor(name), _) if anchor.is_none() => anchor = Some(name),
+                (&Token::Tag(written), mark) if tag.is_none() => tag = Some(Arc::new(self.full_tag(written, mark)?)),
+                _ => break,
+            }
+            self.tokens.take()?;
+        }
+        if let Some(name) = anchor {
+            self.anchors.insert(name, None);
+        }
+        let (bytes_before, deepest_before) = (self.bytes, std::mem::replace(&mut self.deepest, depth));
+        let content = match self.content(place, depth)? {
+            Some(content) => content,
+            None if anchor.is_some() || tag.is_some() => Node::empty(start).content,
+            None => return Err(self.tokens.peek()?.1.error("did not find expected node content")),
+        };
+        self.bytes += size_of::<Value>();
+        let node = Node { line: start.line, tag, content };
+        // An inner anchor of the same name is the later one, and stays.
+        if let Some(slot @ None) = anchor.and_then(|name| self.anchors.get_mut(name)) {
+            *slot =
+                Some(Anchored { node: node.clone(), bytes: self.bytes - bytes_before, height: self.deepest - depth });
+        }
+        self.deepest = self.deepest.max(deepest_before);
+        Ok(node)
+    }
+
+    fn alias(&mut self, name: &str, mark: Mark, depth: usize) -> Result<Node, Error> {
+        let (node, bytes, height) = match self.anchors.get(name) {
+            None => return Err(mark.error(format!("unknown anchor '{name}' referenced"))),
+            Some(None) => return Err(mark.error(format!("anchor '{name}' value contains itself"))),
+            Some(Some(anchored)) => (anchored.node.clone(), anchored.bytes, anchored.height),
+        };
+        self.copy(bytes, mark)?;
+        self.bytes += bytes;
+        self.reach(depth + height)?;
+        Ok(Node { line: mark.line, ..node })
+    }
+
+    fn copy(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
+        let left = self.copies_left.checked_sub(bytes);
+        self.copies_left = left.ok_or_else(|| mark.error("document contains excessive aliasing"))?;
+        Ok(())
+    }
+
+    fn reach(&mut self, depth: usize) -> Result<(), Error> {
+        self.deepest = self.deepest.max(depth);
+        if depth > DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
+    }
+
+    fn full_tag(&mut self, written: &str, mark: Mark) -> Result<String, Error> {
+        if let Some(verbatim) = written.strip_prefix('<') {
+            return verbatim
+                .strip_suffix('>')
+                .map(str::to_owned)
+                .ok_or_else(|| mark.error("did not find the expected '>'"));
+        }
+        let after_name = written.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
+        let suffix = after_name.strip_prefix('!').unwrap_or(written);
+        let handle = &written[..written.len() - suffix.len()];
+        let prefix = match (self.handles.get(handle), handle) {
+            _ if written.is_empty() => "!",
+            _ if suffix.is_empty() => return Err(mark.error("did not find expected tag URI")),
+            (Some(prefix), _) => prefix,
+            (None, "") => "!",
+            (None, "!") => CORE,
+            (None, _) => return Err(mark.error("found undefined tag handle")),
+        };
+        self.copy(prefix.len(), mark)?;
+        Ok(format!("{prefix}{suffix}"))
+    }
+
+    /// None if the next token begins neither a scalar nor a collection.
+    fn content(&mut self, place: Place, depth: usize) -> Result<Option<Content>, Error> {
+        let opening = match self.tokens.peek()?.0 {
+            Token::Item if place == Place::Entry => Token::Item,
+            Token::BlockSequence | Token::BlockMapping | Token::Open(_) | Token::Scalar { .. } => self.tokens.take()?.0,
+            _ => return Ok(None),
+        };
+        if let Token::Scalar { text, plain } = opening {
+            self.bytes += text.len();
+            return Ok(Some(Content::Scalar { text, plain }));
+        }
+        let depth = depth + 1;
+        self.reach(depth)?;
+        Ok(Some(match opening {
+            Token::Open('[') => self.flow_sequence(depth)?,
+            Token::Open(_) => self.flow_mapping(depth)?,
+            Token::BlockMapping => self.block_mapping(depth)?,
+            _ => self.block_sequence(opening == Token::BlockSequence, depth)?,
+        }))
+    }
+
+    /// The node after the indicator at `mark`, which may be left out.
+    fn optional_node(&mut self, place: Place, mark: Mark, depth: usize) -> Result<Node, Error> {
+        let absent = match self.tokens.peek()?.0 {
+            Token::Value | Token::Key | Token::BlockEnd => place != Place::Flow,
+            Token::Item => place == Place::Block,
+            Token::Comma | Token::Close(_) => place == Place::Flow,
+            _ => false,
+        };
+        if absent { Ok(self.absent(mark)) } else { self.node(place, depth) }
+    }
+
+    fn absent(&mut self, mark: Mark) -> Node {
+        self.bytes += size_of::<Value>();
+        Node::empty(mark)
+    }
+
+    fn expect(&mut self, token: &Token<'_>, what: &str) -> Result<(), Error> {
+        let (next, mark) = self.tokens.take()?;
+        if next == *token { Ok(()) } else { Err(mark.error(format!("did not find expected {what}"))) }
+    }
+
+    fn block_sequence(&mut self, indented: bool, depth: usize) -> Result<Content, Error> {
+        let mut items = Vec::new();
+        while let Some(mark) = self.tokens.take_if(&Token::Item)? {
+            items.push(self.optional_node(Place::Block, mark, depth)?);
+        }
+        if indented {
+            self.expect(&Token::BlockEnd, "'-' indicator")?;
+        }
+        Ok(Content::Sequence(items.into()))
+    }
+
+    fn block_mapping(&mut self, depth: usize) -> Result<Content, Error> {
+        let mut entries = Vec::new();
+        while let Some(mark) = self.tokens.take_if(&Token::Key)? {
+            entries.push(self.entry(Place::Entry, mark, depth)?);
+        }
+        self.expect(&Token::BlockEnd, "key")?;
+        Ok(Content::Mapping(entries.into()))
+    }
+
+    fn entry(&mut self, place: Place, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
+        let key = self.optional_node(place, mark, depth)?;
+        Ok((key, self.value(place, mark, depth)?))
+    }
+
+    fn value(&mut self, place: Place, key: Mark, depth: usize) -> Result<Node, Error> {
+        match self.tokens.take_if(&Token::Value)? {
+            Some(colon) => self.optional_node(place, colon, depth),
+            None => Ok(self.absent(key)),
+        }
+    }
+
+    /// Whether the flow collection that ends with `bracket` has another element. Takes the comma or the bracket.
+    fn continues(&mut self, bracket: char, is_first: bool) -> Result<bool, Error> {
+        if !is_first && self.tokens.take_if(&Token::Comma)?.is_none() {
+            let what = if bracket == ']' { "',' or ']'" } else { "',' or '}'" };
+            return self.expect(&Token::Close(bracket), what).map(|()| false);
+        }
+        Ok(self.tokens.take_if(&Token::Close(bracket))?.is_none())
+    }
+
+    fn flow_sequence(&mut self, depth: usize) -> Result<Content, Error> {
+        let mut items = Vec::new();
+        while self.continues(']', items.is_empty())? {
+            items.push(match self.tokens.take_if(&Token::Key)? {
+                // `[a: 1]` is `[{a: 1}]`.
+                Some(mark) => {
+                    self.reach(depth + 1)?;
+                    self.bytes += size_of::<Value>();
+                    Node::new(Content::Mapping([self.entry(Place::Flow, mark, depth + 1)?].into()), mark)
+                }
+                None => self.node(Place::Flow, depth)?,
+            });
+        }
+        Ok(Content::Sequence(items.into()))
+    }
+
+    fn flow_mapping(&mut self, depth: usize) -> Result<Content, Error> {
+        let mut entries = Vec::new();
+        while self.continues('}', entries.is_empty())? {
+            // JSON's keys may be long, or in another line than their colon. Those have no token `Key`.
+            self.tokens.take_if(&Token::Key)?;
+            let mark = self.tokens.peek()?.1;
+            let key = self.node(Place::Flow, depth)?;
+            entries.push((key, self.value(Place::Flow, mark, depth)?));
+        }
+        Ok(Content::Mapping(entries.into()))
+    }
+}
