@@ -6,12 +6,13 @@ use crate::authority::Authority;
 use crate::functions::{Overload, Price};
 use crate::host::Host;
 use crate::memory::Memory;
-use crate::plan::{Loop, LoopKind, Op, compile};
+use crate::plan::{Loop, LoopKind, Op};
 use crate::price::price;
 use crate::val::{Fault, Library, OwnMap, Result, Val, fault, no_overload};
 use crate::{asking, calls, equal, lists, numbers};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use knarr_value::pattern::compile;
 use regex::Regex;
 
 /// Making a list or a map.

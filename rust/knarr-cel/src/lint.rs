@@ -7,6 +7,7 @@ use crate::issues::Issue;
 use crate::plan;
 use crate::printf::{self, Clause};
 use crate::types::Type;
+use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 
 struct Linter<'a> {
     ast: &'a Ast,
@@ -128,7 +129,7 @@ impl Linter<'_> {
 fn fits(function: &str, literal: &Literal) -> bool {
     match (function, literal) {
         ("duration" | "timestamp", _) => crate::numbers::convert(function, &plan::constant(literal)).is_ok(),
-        ("matches", Literal::Str(pattern)) => plan::compile(pattern, usize::MAX).is_ok(),
+        ("matches", Literal::Str(pattern)) => compile(pattern, COMPILED_BYTES_MAX).is_ok(),
         _ => true,
     }
 }

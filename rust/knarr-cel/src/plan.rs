@@ -8,6 +8,7 @@ use crate::functions::{Overload, Price};
 use crate::val::{OwnMap, Text, Val};
 use crate::{numbers, price};
 use knarr_value::Str;
+use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 use regex::Regex;
 use std::cmp::Ordering;
 
@@ -269,7 +270,7 @@ impl Planner<'_> {
         let guard = self.guard(id, args);
         let args = self.all(args)?;
         let pattern = match &args[1] {
-            Op::Constant(Val::Str(pattern)) => Some(compile(pattern, usize::MAX)?),
+            Op::Constant(Val::Str(pattern)) => Some(compile(pattern, COMPILED_BYTES_MAX)?),
             _ => None,
         };
         Ok(Op::Regex { name: function.into(), args, pattern, price, guard })
@@ -334,14 +335,4 @@ pub fn constant(literal: &Literal) -> Val<'static> {
         Literal::Str(s) => Val::Str(Text::Shared(s.as_str().into())),
         Literal::Bytes(b) => Val::Bytes(b.as_slice().into()),
     }
-}
-
-/// A regular expression in Go's syntax. Errors: Go's text.
-pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
-    let translated = knarr_value::pattern::translate(pattern);
-    let mut builder = regex::RegexBuilder::new(&translated);
-    if bytes_max < usize::MAX {
-        builder.size_limit(bytes_max);
-    }
-    builder.build().map_err(|why| knarr_value::pattern::error(pattern).unwrap_or_else(|| why.to_string()))
 }

@@ -5,9 +5,13 @@
 
 use std::sync::OnceLock;
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
 
 use crate::Str;
+
+/// The memory for a pattern of a schema or policy. A Unicode class takes about 50 KB for each repetition, and Go allows
+/// 1,000 of them.
+pub const COMPILED_BYTES_MAX: usize = 64 << 20;
 
 /// A pattern that is compiled when it is first used.
 #[derive(Debug)]
@@ -26,20 +30,27 @@ impl Pattern {
         &self.text
     }
 
-    /// Whether a part of `text` matches. An invalid pattern matches nothing; [`error`] finds it beforehand.
+    /// Whether a part of `text` matches. An invalid pattern matches nothing; [`compile`] finds it beforehand.
     pub fn is_match(&self, text: &str) -> bool {
-        let regex = self.regex.get_or_init(|| Regex::new(&translate(&self.text)).ok());
+        let regex = self.regex.get_or_init(|| compile(&self.text, COMPILED_BYTES_MAX).ok());
         regex.as_ref().is_some_and(|regex| regex.is_match(text))
     }
 }
 
-/// Why Go would not accept a pattern, in Go's words as far as possible.
+/// Errors: as in [`error`], or it needs more than `bytes_max` of memory.
+pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
+    let too_large = || format!("error parsing regexp: expression too large: `{pattern}`");
+    let built = RegexBuilder::new(&translate(pattern)).size_limit(bytes_max).build();
+    built.map_err(|_| error(pattern).unwrap_or_else(too_large))
+}
+
+/// Why Go would not accept a pattern's syntax, in Go's words as far as possible.
 pub fn error(pattern: &str) -> Option<String> {
     if let Some(said) = unlike_go(pattern) {
         return Some(format!("error parsing regexp: {said}"));
     }
     let translated = translate(pattern);
-    let why = Regex::new(&translated).err()?.to_string();
+    let regex::Error::Syntax(why) = RegexBuilder::new(&translated).size_limit(0).build().err()? else { return None };
     // The second line repeats the pattern, the third one marks the fault.
     let marks = why.lines().nth(2).unwrap_or_default();
     let marked = || {
@@ -287,6 +298,14 @@ mod tests {
             assert_eq!(error(pattern), None, "{pattern}");
             assert_eq!(Pattern::new(pattern).is_match(text), expected, "{pattern} {text}");
         }
+    }
+
+    #[test]
+    fn a_unicode_class_may_be_repeated_as_often_as_in_go() {
+        let pattern = Pattern::new(r"^[\p{L}\p{N}]{0,1000}$");
+        assert!(pattern.is_match(&"é".repeat(1000)) && !pattern.is_match(&"é".repeat(1001)));
+        let refused = compile(r"\pL{9}", 1000).err();
+        assert_eq!(refused.as_deref(), Some(r"error parsing regexp: expression too large: `\pL{9}`"));
     }
 
     #[test]

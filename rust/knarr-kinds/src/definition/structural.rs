@@ -144,7 +144,11 @@ fn restrictions(schema: &Value, skip: (bool, bool), path: &Path<'_>, errors: &mu
         nested(not, false, &path.field("not"), errors);
     }
     let given = text(schema, "pattern");
-    if let Some(why) = Some(given).filter(|given| !given.is_empty()).and_then(pattern::error) {
+    let too_large = |given| pattern::compile(given, pattern::COMPILED_BYTES_MAX).err();
+    if let Some(why) = Some(given)
+        .filter(|given| !given.is_empty())
+        .and_then(|given| pattern::error(given).or_else(|| too_large(given)))
+    {
         let detail = format!("must be a valid regular expression, but isn't: {why}");
         errors.push(FieldError::invalid(path.child("pattern"), given, detail));
     }

@@ -72,6 +72,9 @@ pub(crate) async fn store_new(
         check_definition(machinery, request, &new, &mut reads)?;
         let claims = complete(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
         let counted = machinery.count(request, Operation::Create, (Some(&new), None), &mut reads)?;
+        if let Some(custom) = &entry.compiled.custom {
+            custom.default_status(&mut new);
+        }
         meta::canonical(&mut new);
         let name = meta::name(&new).to_owned();
         let key = entry.key(&request.namespace, &name);

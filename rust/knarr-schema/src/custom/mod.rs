@@ -49,6 +49,8 @@ pub struct Version {
     form: Str,
     root: Node,
     rules: Option<Rules>,
+    /// Creating an object drops its status, and the status has a default.
+    defaults_status: bool,
     expensive: bool,
 }
 
@@ -81,9 +83,13 @@ impl Custom {
         let schema = constant(&doc.schema);
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
         let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
+        let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
+        // Records without this suffix may lack that default, so they get it when they are read.
+        let suffix = if defaults_status { "s" } else { "" };
         let own = Arc::new(Version {
+            defaults_status,
             name: Str::from(version),
-            form: Str::from(format!("{version}@{:x}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
+            form: Str::from(format!("{version}@{:x}{suffix}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
             expensive: rules.is_some() || root.is_expensive(),
             root,
             rules,
@@ -143,7 +149,7 @@ impl Custom {
 
     /// Whether a record with this form is an object of this version as it stands.
     pub fn stands_in(&self, form: &str) -> bool {
-        form == self.own.form || (form.is_empty() && self.is_stored())
+        form == self.own.form || (form.is_empty() && self.is_stored() && !self.own.defaults_status)
     }
 
     /// A body in this version's form: metadata is decoded, everything else is fitted to the schema. Errors: the first
@@ -179,6 +185,14 @@ impl Custom {
 
     pub fn default(&self, value: &mut Value) {
         prune::fill(value, &self.own.root);
+    }
+
+    /// Sets the default of a new object's status. Kubernetes does so on each read, hence after validation.
+    pub fn default_status(&self, value: &mut Value) {
+        if self.own.defaults_status && self.is_stored() {
+            self.default(value);
+            prune::sort(value);
+        }
     }
 
     /// The fields of a record in this version. form: what the record says about how it was written.

@@ -338,9 +338,8 @@ pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &
                     Some(node) if node.member => {}
                     Some(node) if !node.below.is_empty() => {
                         let place = entry(fields, values, key).unwrap_or(Place::Deduced);
-                        if let Some(child) = remove(types, place, child, &node.below) {
-                            out.insert(key.clone(), child);
-                        }
+                        let left = remove(types, place, child, &node.below);
+                        out.insert(key.clone(), left.unwrap_or_else(|| emptied(place, child)));
                     }
                     _ => {
                         out.insert(key.clone(), child.clone());
@@ -349,6 +348,16 @@ pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &
             }
             (!out.is_empty()).then_some(Value::Map(out))
         }
+    }
+}
+
+/// What remains of a field that stays but loses all its contents. Kubernetes leaves null, which built-in kinds decode as
+/// unset. In a custom object it then rejects that null, so the empty value stays instead.
+fn emptied(place: Place<'_>, value: &Value) -> Value {
+    match (place, value) {
+        (Place::Node(..) | Place::Deduced, Value::Map(_)) => Value::Map(Map::default()),
+        (Place::Node(..) | Place::Deduced, Value::List(_)) => Value::List(Vec::new()),
+        _ => Value::Null,
     }
 }
 
