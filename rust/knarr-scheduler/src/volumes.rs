@@ -3,12 +3,12 @@
 //! ```text
 //!   claim bound                          the nodes of its volume
 //!   not bound, class binds at once       no node: the pod waits until the claim is bound
-//!   not bound, class waits for a pod     the nodes of a free volume, or any node if the class creates volumes; the chosen node is written to
-//!                                        the claim, and the pod is bound once the claim is
+//!   not bound, class waits for a pod     the nodes of a free volume, or the allowed topologies if the class creates volumes; the chosen
+//!                                        node is written to the claim, and the pod is bound once the claim is
 //! ```
 //! Source: kube-scheduler's plugins VolumeBinding, VolumeRestrictions, VolumeZone and NodeVolumeLimits.
 
-use knarr_pod::Term;
+use knarr_pod::{Requirement, Term};
 use knarr_value::{LabelSelector, Quantity, Str, Value};
 
 use crate::HashMap;
@@ -72,6 +72,8 @@ struct Volume {
 struct Class {
     waits: bool,
     provisioner: Str,
+    /// Where it can create volumes; empty: everywhere.
+    topologies: Vec<Term>,
 }
 
 /// All known storage objects.
@@ -86,6 +88,19 @@ pub struct Volumes {
 fn texts(object: &Value, path: &[&str]) -> Vec<Str> {
     let list = object.path(path).and_then(Value::as_list).unwrap_or_default();
     list.iter().filter_map(Value::as_str).map(Str::from).collect()
+}
+
+fn items<'v>(object: &'v Value, field: &str) -> &'v [Value] {
+    object.get(field).and_then(Value::as_list).unwrap_or_default()
+}
+
+fn topology(term: &Value) -> Term {
+    let requirement = |each: &Value| Requirement {
+        key: each.str_at(&["key"]).into(),
+        operator: "In".into(),
+        values: texts(each, &["values"]),
+    };
+    Term { labels: items(term, "matchLabelExpressions").iter().map(requirement).collect(), fields: Vec::new() }
 }
 
 fn storage(object: &Value, path: &[&str]) -> Quantity {
@@ -153,6 +168,7 @@ impl Volumes {
         let class = Class {
             waits: object.str_at(&["volumeBindingMode"]) == "WaitForFirstConsumer",
             provisioner: Str::from(object.str_at(&["provisioner"])),
+            topologies: items(object, "allowedTopologies").iter().map(topology).collect(),
         };
         self.classes.insert(Str::from(name), class);
     }
@@ -186,6 +202,9 @@ impl Volumes {
                 needs.reaches.push(Reach { terms: vec![Term::named(&claim.chosen)], bound: false });
             } else if class.provisioner == NO_PROVISIONER {
                 needs.reaches.extend(self.candidates(claim).map(|terms| Reach { terms, bound: false }));
+            } else if !class.topologies.is_empty() {
+                let terms = self.candidates(claim).map(|free| [free, class.topologies.clone()].concat());
+                needs.reaches.extend(terms.map(|terms| Reach { terms, bound: false }));
             }
         }
         Ok(needs)

@@ -205,3 +205,25 @@ fn a_volume_stays_in_its_zone() {
     pod(&mut scheduler, "q", "c");
     assert_eq!(round(&mut scheduler, 2), ["q: 0/2 nodes are available: 2 node(s) had no available volume zone."]);
 }
+
+#[test]
+fn a_volume_is_created_only_in_the_allowed_topologies() {
+    let outcome = |host: &str, free_volume: bool| {
+        let mut scheduler = scheduler();
+        let class = value(&format!(
+            r#"{{"provisioner":"x/y","volumeBindingMode":"WaitForFirstConsumer",
+                "allowedTopologies":[{{"matchLabelExpressions":[{{"key":"host","values":["{host}"]}}]}}]}}"#
+        ));
+        scheduler.change_volumes(|known| known.put_class("waits", Some(&class)));
+        if free_volume {
+            volume(&mut scheduler, "v", "b", "Available");
+        }
+        claim(&mut scheduler, "c", "waits", "", "", "ReadWriteOnce");
+        pod(&mut scheduler, "p", "c");
+        round(&mut scheduler, 1).remove(0)
+    };
+    assert_eq!(outcome("a", false), "p chose a for c");
+    assert_eq!(outcome("b", false), "p chose b for c");
+    assert!(outcome("nowhere", false).contains("2 node(s) didn't find available persistent volumes to bind"));
+    assert_eq!(outcome("nowhere", true), "p chose b for c");
+}
