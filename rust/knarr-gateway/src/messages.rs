@@ -119,6 +119,7 @@ async fn carry(socket: Socket, mut body: ReplyBody, shape: Shape) {
         () = downwards => {}
         () = leaving => {}
     }
+    upgrade::finish(to_client, from_client).await;
 }
 
 #[cfg(test)]

@@ -1,13 +1,17 @@
 //! Connection upgrades: parses the request headers, does the WebSocket handshake, and copies bytes between two upgraded
 //! connections.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use futures_util::SinkExt;
+use futures_util::stream::{SplitSink, SplitStream};
 use http::HeaderMap;
 use http::header::{CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use tokio::io::copy_bidirectional_with_sizes;
+use tokio::io::{AsyncWriteExt, copy_bidirectional_with_sizes};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -23,6 +27,8 @@ pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The buffer size in each direction.
 const COPY_BYTES: usize = 64 << 10;
+/// How long a client may take to read the last frames.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The constant that RFC 6455 appends to a client's key before hashing.
 const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
@@ -67,7 +73,7 @@ pub fn forget_bearer(headers: &mut HeaderMap) {
 
 /// The offered WebSocket subprotocols, in order.
 pub fn subprotocols(headers: &HeaderMap) -> Vec<&str> {
-    texts(headers, SEC_WEBSOCKET_PROTOCOL).collect()
+    texts(headers, SEC_WEBSOCKET_PROTOCOL).filter(|offer| !offer.is_empty()).collect()
 }
 
 /// The 101 response that completes a WebSocket handshake; `subprotocol` may be empty. Errors: 400 if the request has no
@@ -112,6 +118,18 @@ pub async fn websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
 /// The message that closes a WebSocket properly: Go's clients treat an end without code 1000 as a failure.
 pub fn goodbye() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
+}
+
+/// Sends what is still buffered, and ends the connection. If the client has sent a Close frame, that includes the
+/// response to it (RFC 6455, 5.5.1).
+pub async fn finish(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
+    let Ok(mut socket) = to_client.reunite(from_client) else { return };
+    // The client may have disconnected already.
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
+        let _ = socket.flush().await;
+        socket.get_mut().shutdown().await
+    })
+    .await;
 }
 
 /// Copies bytes in both directions until both sides are closed or one has failed.

@@ -159,7 +159,7 @@ async fn websocket(
     if response.status() != 101 {
         return Err((response.status().as_u16(), text(response).await));
     }
-    let chosen = response.headers()["sec-websocket-protocol"].to_str().expect("text").to_owned();
+    let chosen = response.headers().get("sec-websocket-protocol").map_or("", |chosen| chosen.to_str().expect("text"));
     assert!(protocol.split(',').any(|offer| offer.trim() == chosen));
     let upgraded = hyper::upgrade::on(response).await.expect("upgraded");
     Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgraded), SocketRole::Client, None).await)
@@ -351,7 +351,7 @@ async fn ports_are_forwarded_over_channels_too() {
     use base64::Engine;
     let base64 = base64::engine::general_purpose::STANDARD;
     // Python's client offers v5 too, which no kubelet speaks here.
-    for protocol in ["v5.channel.k8s.io,v4.channel.k8s.io", "v4.base64.channel.k8s.io"] {
+    for protocol in ["v5.channel.k8s.io,v4.channel.k8s.io", "v4.base64.channel.k8s.io", ""] {
         let text = protocol.contains("base64");
         let (world, cri) = node_world().await;
         tokio::spawn(cri_forward(cri));
@@ -385,6 +385,18 @@ async fn ports_are_forwarded_over_channels_too() {
     assert!(refused.0 == 400 && refused.1.contains("query parameter \\\"port\\\" is required"), "{refused:?}");
     let refused = websocket(&world.admin(), &format!("{POD}/portforward?ports=1"), "chat").await.expect_err("refused");
     assert!(refused.0 == 400 && refused.1.contains("unable to negotiate protocol"), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_close_frame_gets_one_in_response() {
+    let exec = format!("{POD}/exec?command=cat&stdin=true&stdout=true&stderr=true");
+    for (path, protocol) in [(&*exec, "v4.channel.k8s.io"), (&exec, ""), ("/api/v1/pods?watch=1", "")] {
+        let (world, cri) = node_world().await;
+        tokio::spawn(cri_exec(cri));
+        let mut socket = websocket(&world.admin(), path, protocol).await.expect("upgraded");
+        socket.send(Message::Close(None)).await.expect("sent");
+        while !socket.next().await.expect("a message").expect("no reset").is_close() {}
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -132,4 +132,5 @@ pub async fn carry(
         () = upwards => {}
         () = downwards => {}
     }
+    upgrade::finish(to_client, from_client).await;
 }

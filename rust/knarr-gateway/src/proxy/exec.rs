@@ -48,13 +48,14 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
         return raw::pass_upgrade(gateway, target, &node, &path, client).await;
     }
     let offers = upgrade::subprotocols(&target.parts.headers);
-    let Some(protocol) = Protocol::choose(offers.iter().copied()) else {
+    let Some(protocol) = Protocol::choose(offers.iter().copied()).or(offers.is_empty().then_some(Protocol::V1)) else {
         return Err(Status::bad_request(format!(
             "unable to negotiate protocol: client supports [{}], server accepts [v5.channel.k8s.io v4.channel.k8s.io]",
             offers.join(" ")
         )));
     };
-    let reply = match upgrade::accept_websocket(&target.parts.headers, protocol.as_str()) {
+    let subprotocol = if offers.is_empty() { "" } else { protocol.as_str() };
+    let reply = match upgrade::accept_websocket(&target.parts.headers, subprotocol) {
         Ok(reply) => reply,
         Err(refused) => return Ok(*refused),
     };

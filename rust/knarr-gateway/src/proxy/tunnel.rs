@@ -41,6 +41,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     let (subprotocol, channels) = match channels() {
         _ if offers.contains(&SUBPROTOCOL) => (SUBPROTOCOL, None),
         Some(protocol) => (protocol.as_str(), Some((protocol, forward::ports(target.query)?))),
+        None if offers.is_empty() => ("", Some((Protocol::V1, forward::ports(target.query)?))),
         None => {
             return Err(Status::bad_request(format!(
                 "unable to negotiate protocol: client supports [{}], server accepts [{SUBPROTOCOL} {}]",
@@ -106,4 +107,5 @@ async fn carry(socket: Socket, backend: Upgraded) {
         () = upwards => {}
         () = downwards => {}
     }
+    upgrade::finish(to_client, from_client).await;
 }
