@@ -188,6 +188,30 @@ def socket_behind(link: str, network: str, kind: socket.SocketKind) -> socket.so
     return made
 
 
+def test_dns_resolves_ports_and_endpoints(nft: Nft, tmp_path: Path) -> None:
+    server = ClusterDns("cluster.local", tmp_path / "resolv.conf", DNS, nft)
+    server.put(WEB, BACKENDS)
+    server.configure()
+    for question, expected in (
+        ("srv web.d.svc.cluster.local", "0 100 80 web.d.svc.cluster.local"),
+        ("srv 192-0-2-1.web.d.svc.cluster.local", "0 100 8080 192-0-2-1.web.d.svc.cluster.local"),
+        ("ptr 1.2.0.192.in-addr.arpa", "192-0-2-1.web.d.svc.cluster.local"),
+    ):
+        assert expected in shell(f"busybox nslookup -type={question} {DNS}")
+
+
+def test_other_nodes_reach_dns_at_the_network_address_of_the_pod_range(nft: Nft, tmp_path: Path) -> None:
+    server = ClusterDns("cluster.local", tmp_path / "resolv.conf", DNS, nft)
+    server.put(WEB, BACKENDS)
+    server.configure()  # the node has no range yet
+    server.configure(["10.244.3.0/24"])
+    query = bytes.fromhex("000701000001000000000000") + b"\3web\1d\3svc\7cluster\5local\0\0\1\0\1"
+    with socket_behind("eth1", "198.51.100", UDP) as client:
+        client.connect(("10.244.3.0", 53))
+        client.send(query)
+        assert client.recv(512).endswith(socket.inet_aton("10.96.0.5"))
+
+
 def node_port_to(address: str, protocol: str) -> Elements:
     service = Service("d", "web", cluster_addresses=("10.96.0.5",), ports=(ServicePort("", protocol, 80, 30080),))
     endpoints = Slice("d", "a", "web", 4, (("", protocol, 8080),), (Endpoint(address),))

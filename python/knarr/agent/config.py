@@ -66,6 +66,7 @@ class AgentConfig:
     max_pods: int = 110
     system_reserved_memory: int = 100 << 20
     resolv_conf: Path = Path("/etc/resolv.conf")
+    dns_stub_domains: Mapping[str, Sequence[tuple[str, int]]] = field(default_factory=dict)
     log_max_bytes: int = 10 << 20
     log_max_files: int = 5
     allowed_unsafe_sysctls: tuple[str, ...] = ()

@@ -88,6 +88,7 @@ class Config:
     logs_max_size: str = log_config.DEFAULT_SIZE
     logs_store: str = ""
     logs_forward: tuple[str, ...] = ()
+    dns_stub_domains: tuple[str, ...] = ()
     config_file: str = dataclasses.field(default="", compare=False, repr=False)
     file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     overridden: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
@@ -429,11 +430,13 @@ def checked(config: Config) -> Config:
         checked_endpoint(config.control_plane_endpoint)
     check_node(config)
     stores.check(config)
-    return dataclasses.replace(
+    config = dataclasses.replace(
         checked_ranges(log_config.checked(config), address),
         cluster_domain=checked_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )
+    node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
+    return config
 
 
 def check_node(config: Config) -> None:

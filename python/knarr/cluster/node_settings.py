@@ -1,7 +1,8 @@
-"""Parses `--system-reserved` and `--eviction-hard`, which have the syntax of kubelet's flags, and durations."""
+"""Parses `--system-reserved` and `--eviction-hard`, which are like kubelet's flags, stub domains, and durations."""
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Iterable, Sequence
 
@@ -17,6 +18,7 @@ SIGNALS = (
     "imagefs.inodesFree",
     "pid.available",
 )
+_LABEL = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}")
 
 
 def reserved(items: Iterable[str]) -> dict[str, str]:
@@ -41,6 +43,32 @@ def thresholds(items: Iterable[str]) -> dict[str, str]:
                 "use a quantity such as 500Mi, or a percentage below 100%; 0% turns the signal off",
             )
     return found
+
+
+def stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) -> dict[str, list[tuple[str, int]]]:
+    """DOMAIN=ADDRESS[:PORT] as the servers of each domain, in order. Raises Refusal."""
+    found: dict[str, list[tuple[str, int]]] = {}
+    for item in items:
+        name, _, text = (part.strip() for part in item.partition("="))
+        domain, server, flag = name.lower().removesuffix("."), _server(text), f"--dns-stub-domains {item!r}"
+        if not server or len(domain) > 253 or not all(_LABEL.fullmatch(label) for label in domain.split(".")):
+            hint = "use DOMAIN=ADDRESS[:PORT], such as corp.example=192.0.2.53; repeat the domain for each server"
+            raise Refusal(f"{flag} is invalid", hint)
+        if f".{domain}".endswith(f".{cluster_domain}"):
+            raise Refusal(f"{flag} is in the cluster's own domain", f"use a domain outside {cluster_domain}")
+        if server[0] == cluster_dns:
+            raise Refusal(f"{flag} names the cluster's DNS itself", "use the server that knows this domain")
+        found.setdefault(domain, []).append(server)
+    return found
+
+
+def _server(text: str) -> tuple[str, int] | None:
+    with_port = re.fullmatch(r"(?:([0-9.]+)|\[(.+)\]):([0-9]{1,5})", text)
+    address, port = (with_port[1] or with_port[2], int(with_port[3])) if with_port else (text, 53)
+    try:
+        return (str(ipaddress.ip_address(address)), port) if 0 < port < 65536 and "%" not in address else None
+    except ValueError:
+        return None
 
 
 def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str]) -> dict[str, str]:

@@ -111,6 +111,13 @@ HOST = (
         separator="<",
     ),
     Setting("resolv-conf", "path", "FILE", "The resolver configuration for pods.  [default: the host's]"),
+    Setting(
+        "dns-stub-domains",
+        "list",
+        "DOMAIN=ADDRESS[:PORT]",
+        "Send the pods' DNS queries for a domain to this server; may be repeated.",
+        separator="=",
+    ),
     Setting("cni-bin-dir", "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]"),
     Setting("logs-collect", "switch", None, "Keep logs on this node, also of pods that are gone.  [default: on]"),
     Setting("logs-max-age", "text", "DURATION", "How long this node keeps logs.  [default: 7d]"),

@@ -5,15 +5,17 @@ The Service kube-dns has the same cluster address on all nodes, and each node an
 assigned to a link of the node that leads nowhere, so that queries from the node and its pods are delivered locally.
 
 The server does not bind port 53: it would conflict with a server of the host that listens on all addresses, such as
-dnsmasq, whichever starts first. The table `ip knarr-dns` redirects the queries to another port.
+dnsmasq, whichever starts first. The table `ip knarr-dns` redirects the queries to another port. It does the same for
+the network address of the node's pod range, where nodes that run kube-proxy send theirs.
 """
 
 from __future__ import annotations
 
 import re
 import socket
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 from knarr import _core
@@ -27,18 +29,23 @@ PORT = 53
 LISTEN_PORTS = range(10053, 10063)
 HINT = f"cluster DNS needs nftables and a free port from {LISTEN_PORTS[0]} to {LISTEN_PORTS[-1]}; see `ss -lntup`"
 
+StubDomains = Mapping[str, Sequence[tuple[str, int]]]
+"""The addresses and ports of the servers, by domain."""
+
 
 class DnsTable(Table):
     """Redirects queries to the server's port. It comes before other NAT rules, such as those of a hostPort 53."""
 
     name = "knarr-dns"
 
-    def __init__(self, nft: Nft, address: str, port: int) -> None:
+    def __init__(self, nft: Nft, address: str, port: int, others: Sequence[str] = ()) -> None:
+        """others: further addresses whose queries are redirected."""
         super().__init__(nft)
-        self._address, self._port = address, port
+        self._address, self._port, self.others = address, port, others
 
     def base(self) -> list[str]:
-        queries = f"ip daddr {self._address} meta l4proto {{ tcp, udp }} th dport {PORT}"
+        addresses = ", ".join([self._address, *self.others])
+        queries = f"ip daddr {{ {addresses} }} meta l4proto {{ tcp, udp }} th dport {PORT}"
         return self.replacement(f"""
     chain queries {{ {queries} dnat to {self._address}:{self._port}; }}
     chain prerouting {{ type nat hook prerouting priority -110; jump queries; }}
@@ -46,25 +53,34 @@ class DnsTable(Table):
 """)
 
     def changed(self, changes: Difference, wanted: Elements) -> None:
-        targets = {(self._address, PORT): {(self._address, self._port)}}
+        targets = {(each, PORT): {(self._address, self._port)} for each in (self._address, *self.others)}
         forget_flows(lambda flow: stale(flow, targets))
 
 
 class ClusterDns:
-    """Serves the names below `domain` at `address`. Implements `proxy.Names`."""
+    """Serves the names below `domain` at `address`. stub_domains: the servers of other domains. Implements
+    `proxy.Names`."""
 
-    def __init__(self, domain: str, resolv_conf: Path, address: str, nft: Nft) -> None:
+    def __init__(
+        self, domain: str, resolv_conf: Path, address: str, nft: Nft, stub_domains: StubDomains | None = None
+    ) -> None:
         self._server = _core.Dns(domain)
         self._resolv_conf, self._address, self._nft = resolv_conf, address, nft
+        self._stub_domains = {name: list(servers) for name, servers in (stub_domains or {}).items()}
         self._table: DnsTable | None = None
+        self._port = 0
         self._alias: str | None = None
 
-    def configure(self) -> None:
+    def configure(self, pod_cidrs: Iterable[str] = ()) -> None:
         """Read the upstream servers again, and set up whatever is missing. Raises OSError, NftError."""
-        self._server.set_upstreams([(each, PORT) for each in nameservers(self._resolv_conf) if each != self._address])
+        upstreams = [(each, PORT) for each in nameservers(self._resolv_conf) if each != self._address]
+        self._server.set_upstreams(upstreams, self._stub_domains)
         self._configure_link()
-        if self._table is None:
-            self._table = DnsTable(self._nft, self._address, self._listen())
+        self._port = self._port or self._listen()
+        ranges = [ip_network(each, strict=False) for each in pod_cidrs]
+        others = [str(each.network_address) for each in ranges if each.version == 4]
+        if self._table is None or self._table.others != others:
+            self._table = DnsTable(self._nft, self._address, self._port, others)
         self._table.apply(Elements())
 
     def _listen(self) -> int:
@@ -92,10 +108,11 @@ class ClusterDns:
         if service.external_name:
             self._server.put_external(service.namespace, service.name, service.external_name)
         elif service.headless:
-            self._server.put_headless(service.namespace, service.name, headless(service, backends))
+            self._server.put_headless(service.namespace, service.name, named_endpoints(service, backends))
         else:
             ports = [(port.name, port.protocol, port.port) for port in service.ports]
-            self._server.put_cluster(service.namespace, service.name, list(service.cluster_addresses), ports)
+            endpoints = named_endpoints(service, backends)
+            self._server.put_cluster(service.namespace, service.name, service.cluster_addresses, ports, endpoints)
 
     def remove(self, key: Key) -> None:
         self._server.remove(*key)
@@ -107,19 +124,18 @@ class ClusterDns:
         self._server.remove_namespace(name)
 
 
-Ports = list[tuple[str, str, int]]
+Ports = tuple[tuple[str, str, int], ...]
 
 
-def headless(service: Service, backends: Backends) -> list[tuple[str, str, Ports]]:
-    """(address, hostname, named ports) of the endpoints that have DNS names: the ready ones, or all if the Service
-    publishes not-ready addresses."""
-    found: dict[tuple[str, str], Ports] = {}
-    for each in backends.slices.values():
-        named = [(name, protocol, number) for name, protocol, number in each.ports if name]
-        for endpoint in each.endpoints:
-            if endpoint.ready or service.publish_not_ready:
-                found.setdefault((endpoint.address, endpoint.hostname), []).extend(named)
-    return [(address, hostname, sorted(set(ports))) for (address, hostname), ports in sorted(found.items())]
+def named_endpoints(service: Service, backends: Backends) -> list[tuple[str, str, Ports]]:
+    """(address, hostname, ports) of the endpoints that have DNS names: the ready ones, or all if the Service publishes
+    not-ready addresses."""
+    return [
+        (endpoint.address, endpoint.hostname, each.ports)
+        for _, each in sorted(backends.slices.items())
+        for endpoint in each.endpoints
+        if endpoint.ready or service.publish_not_ready
+    ]
 
 
 def nameservers(resolv_conf: Path) -> list[str]:

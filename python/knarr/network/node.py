@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -40,6 +40,7 @@ class NetworkConfig:
     cni_bin_dirs: tuple[str, ...]
     dns_address: str = ""
     api_address: str = ""
+    dns_stub_domains: dns.StubDomains = field(default_factory=dict)
 
 
 class NodeNetwork:
@@ -60,7 +61,8 @@ class NodeNetwork:
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
         self._tables = tables
         self._local = LocalPods(pods, config.cni_dir)
-        self._dns = dns.ClusterDns(config.cluster_domain, config.resolv_conf, address, tables) if address else None
+        domain, stub_domains = config.cluster_domain, config.dns_stub_domains
+        self._dns = dns.ClusterDns(domain, config.resolv_conf, address, tables, stub_domains) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
         self._proxy = Proxy(
             client, record, node, services, self._dns, frozenset({address} if address else ()), own_node
@@ -108,7 +110,7 @@ class NodeNetwork:
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # before that, it would deny that existing Services exist
-        await reconcile(partial(asyncio.to_thread, server.configure), dns.HINT)
+        await reconcile(lambda: asyncio.to_thread(server.configure, self._pod_cidrs()), dns.HINT)
 
     async def _repair_masquerading(self) -> None:
         if cidrs := self._pod_cidrs():

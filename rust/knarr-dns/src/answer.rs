@@ -1,33 +1,18 @@
-//! Answers one query.
-//!
-//! Names of the zone, read from the right:
-//!
-//! ```text
-//!                        NAME.NAMESPACE.svc.ZONE      A/AAAA of a Service; CNAME of an ExternalName
-//!                  LABEL.NAME.NAMESPACE.svc.ZONE      A/AAAA of one endpoint of a headless Service
-//!       _PORT._PROTOCOL.NAME.NAMESPACE.svc.ZONE       SRV
-//!                    A-B-C-D.NAMESPACE.pod.ZONE       A of the address that the name says
-//!                               dns-version.ZONE      TXT, the version of the specification
-//! ```
-
-use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+//! Answers one query: checks it, decides who is responsible for its name, and encodes the response within the client's
+//! size limit.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
-use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::rr::{DNSClass, RecordType};
 
-use crate::index::{Endpoint, Index, Port, Service};
+use crate::index::Index;
+use crate::zone::{Zone, open_alias};
 
-/// Seconds that an answer may be kept. Short, because endpoints come and go.
-const TTL: u32 = 5;
 /// What a client without EDNS takes in a datagram (RFC 1035, 2.3.4).
 const UDP_BYTES: u16 = 512;
-/// The largest datagram we send whatever a client offers: it passes every link unfragmented (DNS flag day 2020).
-const UDP_BYTES_MAX: u16 = 1232;
-/// Aliases of aliases that are followed.
-const ALIASES_MAX: usize = 8;
-const SPECIFICATION: &str = "1.1.0";
+/// The largest datagram that is sent, whatever a client offers (RFC 6891, 6.2.5).
+const UDP_BYTES_MAX: u16 = 4096;
+/// The size of a record without data.
+const RECORD_BYTES_MIN: usize = 11;
 
 /// The transport of a query: a datagram has a maximum size, a stream has not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +39,6 @@ pub enum Answer {
     Drop,
 }
 
-/// The records of a name: the name does not exist, or it has these records (maybe none of the requested type).
-enum Found {
-    Nothing,
-    Records(Vec<Record>, Vec<Record>),
-}
-
 /// Answer one query. zone: the cluster domain in lower case without the last dot ("cluster.local"). spin: a number that
 /// differs between queries; it rotates the addresses, so that clients that use the first one are spread.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spin: u32) -> Answer {
@@ -72,46 +51,26 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
         return finish(reply, ResponseCode::NotImp, &request, transport);
     }
     let [question] = &request.queries[..] else { return finish(reply, ResponseCode::FormErr, &request, transport) };
-    let name = question.name().to_lowercase();
-    let class = question.query_class();
-    let kind = question.query_type();
-    let text = name.to_ascii();
-    let labels: Vec<&str> = text.trim_end_matches('.').split('.').collect();
-    let zone_labels: Vec<&str> = zone.split('.').collect();
-    let reverse = reverse_address(&labels);
-    let ours = labels.len() >= zone_labels.len() && labels[labels.len() - zone_labels.len()..] == zone_labels[..];
-    let found = if let Some(address) = reverse {
-        let Some(owner) = index.owner(address) else { return Answer::Forward };
-        let (namespace, service, label) = owner;
-        let dot = if label.is_empty() { "" } else { "." };
-        records(&name, [named(&format!("{label}{dot}{service}.{namespace}.svc.{zone}.")).map(|n| RData::PTR(PTR(n)))])
-    } else if ours && (class == DNSClass::IN || class == DNSClass::ANY) {
-        let within = &labels[..labels.len() - zone_labels.len()];
-        look_up(index, zone, &name, within, spin)
+    let (name, kind) = (question.name(), question.query_type());
+    let zone = Zone { index, domain: zone, spin };
+    let found = if zone.contains(name) {
+        let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
+        if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {
+            return finish(reply, ResponseCode::Refused, &request, transport);
+        }
+        zone.resolve(name, kind)
     } else {
-        return Answer::Forward;
+        let Some(names) = zone.reverse(name, kind) else { return Answer::Forward };
+        Some(names)
     };
-    let found = follow(index, zone, found, kind, spin);
     reply.metadata.authoritative = true;
-    let soa = start_of_authority(zone);
-    let code = match found {
-        Found::Nothing => {
-            reply.authorities.extend(soa);
-            ResponseCode::NXDomain
-        }
-        Found::Records(all, additional) => {
-            let wanted =
-                |r: &Record| kind == RecordType::ANY || r.record_type() == kind || r.record_type() == RecordType::CNAME;
-            reply.answers = all.into_iter().filter(wanted).collect();
-            if reply.answers.is_empty() {
-                reply.authorities.extend(soa);
-            } else {
-                reply.additionals = additional;
-            }
-            ResponseCode::NoError
-        }
-    };
-    let outside = dangling_alias(&reply.answers, kind).filter(|target| !below(target, zone));
+    let code = if found.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain };
+    let found = found.unwrap_or_default();
+    (reply.answers, reply.additionals) = (found.answers, found.additional);
+    if reply.answers.is_empty() {
+        reply.authorities.extend(zone.start_of_authority());
+    }
+    let outside = open_alias(&reply.answers, kind).cloned();
     match (finish(reply, code, &request, transport), outside) {
         (Answer::Reply(reply), Some(target)) => {
             let mut further = Message::new(request.metadata.id, MessageType::Query, OpCode::Query);
@@ -145,6 +104,19 @@ pub fn joined(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     encode(whole, bytes_max).unwrap_or_else(|| reply.to_vec())
 }
 
+/// An upstream server's response to `query`, shortened if that server has ignored the client's size limit.
+pub fn relayed(query: &[u8], response: Vec<u8>, transport: Transport) -> Vec<u8> {
+    let shortened = || {
+        let bytes_max = bytes_max(&Message::from_vec(query).ok()?, transport);
+        if response.len() > usize::from(bytes_max) {
+            encode(Message::from_vec(&response).ok()?, bytes_max)
+        } else {
+            None
+        }
+    };
+    if response.len() <= usize::from(UDP_BYTES) { response } else { shortened().unwrap_or(response) }
+}
+
 /// SERVFAIL for a query that no upstream server has answered. It repeats the question: resolvers ignore a response
 /// without it, and wait for their timeout.
 pub fn server_failure(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
@@ -162,130 +134,6 @@ fn response_to(request: &Message) -> Message {
     reply.metadata.recursion_available = true;
     reply.queries.extend(request.queries.first().cloned());
     reply
-}
-
-/// An alias within the zone, combined with the records of its target. Follows a few aliases.
-fn follow(index: &Index, zone: &str, found: Found, kind: RecordType, spin: u32) -> Found {
-    let Found::Records(mut all, additional) = found else { return found };
-    for _ in 0..ALIASES_MAX {
-        let Some(target) = dangling_alias(&all, kind).filter(|target| below(target, zone)) else { break };
-        let text = target.to_lowercase().to_ascii();
-        let inner = text.trim_end_matches('.').strip_suffix(zone).unwrap_or_default().trim_end_matches('.').to_owned();
-        let within: Vec<&str> = inner.split('.').collect();
-        let Found::Records(more, _) = look_up(index, zone, &target, &within, spin) else { break };
-        if more.is_empty() {
-            break;
-        }
-        all.extend(more);
-    }
-    Found::Records(all, additional)
-}
-
-/// The target of the last unresolved alias, if the query asked for something other than the alias itself.
-fn dangling_alias(answers: &[Record], kind: RecordType) -> Option<Name> {
-    match answers.last().map(|record| &record.data) {
-        Some(RData::CNAME(CNAME(target))) if kind != RecordType::CNAME => Some(target.clone()),
-        _ => None,
-    }
-}
-
-fn below(name: &Name, zone: &str) -> bool {
-    named(&format!("{zone}.")).is_some_and(|zone| zone.zone_of(name))
-}
-
-/// The records of `within`.ZONE.
-fn look_up(index: &Index, zone: &str, name: &Name, within: &[&str], spin: u32) -> Found {
-    match within {
-        [] => records(name, start_of_authority(zone).map(|soa| Some(soa.data))),
-        ["svc" | "pod"] => Found::Records(Vec::new(), Vec::new()),
-        ["dns-version"] => records(name, [Some(RData::TXT(TXT::new(vec![SPECIFICATION.into()])))]),
-        [namespace, "svc" | "pod"] if index.has_namespace(namespace) => Found::Records(Vec::new(), Vec::new()),
-        [dashed, namespace, "pod"] if index.has_namespace(namespace) => match dashed_address(dashed) {
-            Some(address) => records(name, [Some(address_data(address))]),
-            None => Found::Nothing,
-        },
-        [rest @ .., service, namespace, "svc"] => match index.get(namespace, service) {
-            Some(found) => under_service(found, name, rest, &format!("{service}.{namespace}.svc.{zone}."), spin),
-            None => Found::Nothing,
-        },
-        _ => Found::Nothing,
-    }
-}
-
-/// The records of `rest`.SERVICE: the Service itself, an endpoint, or a port.
-fn under_service(service: &Service, name: &Name, rest: &[&str], service_name: &str, spin: u32) -> Found {
-    match (service, rest) {
-        (Service::External { name: target }, []) => {
-            records(name, [named(&format!("{}.", target.trim_end_matches('.'))).map(|n| RData::CNAME(CNAME(n)))])
-        }
-        (Service::External { .. }, _) => Found::Nothing,
-        (Service::Cluster { addresses, .. }, []) => {
-            records(name, rotated(addresses, spin).map(|address| Some(address_data(*address))))
-        }
-        (Service::Headless { endpoints }, []) if endpoints.is_empty() => Found::Nothing,
-        (Service::Headless { endpoints }, []) => {
-            let addresses: Vec<IpAddr> = unique(endpoints.iter().map(|each| each.address));
-            records(name, rotated(&addresses, spin).map(|address| Some(address_data(*address))))
-        }
-        (Service::Headless { endpoints }, [label]) if !label.starts_with('_') => {
-            let matching: Vec<IpAddr> =
-                unique(endpoints.iter().filter(|each| each.label() == *label).map(|each| each.address));
-            if matching.is_empty() {
-                Found::Nothing
-            } else {
-                records(name, matching.into_iter().map(|a| Some(address_data(a))))
-            }
-        }
-        (_, [port, protocol]) if port.starts_with('_') && protocol.starts_with('_') => {
-            services(service, name, &port[1..], &protocol[1..], service_name)
-        }
-        _ => Found::Nothing,
-    }
-}
-
-/// The SRV records of a named port, and the addresses of their targets.
-fn services(service: &Service, name: &Name, port: &str, protocol: &str, service_name: &str) -> Found {
-    let matching = |ports: &[Port]| ports.iter().find(|p| p.name == port && p.protocol == protocol).map(|p| p.number);
-    let mut targets: Vec<(String, u16, IpAddr)> = Vec::new();
-    match service {
-        Service::Cluster { addresses, ports } => {
-            let number = matching(ports);
-            targets.extend(number.iter().flat_map(|n| addresses.iter().map(|a| (service_name.to_owned(), *n, *a))));
-        }
-        Service::Headless { endpoints } => {
-            let each =
-                |e: &Endpoint| matching(&e.ports).map(|n| (format!("{}.{service_name}", e.label()), n, e.address));
-            targets.extend(endpoints.iter().filter_map(each));
-        }
-        Service::External { .. } => {}
-    }
-    if targets.is_empty() {
-        return Found::Nothing;
-    }
-    let distinct = unique(targets.iter().map(|(target, number, _)| (target.clone(), *number)));
-    let weight = (100 / distinct.len()).max(1) as u16;
-    let srv =
-        distinct.into_iter().map(|(target, number)| named(&target).map(|t| RData::SRV(SRV::new(0, weight, number, t))));
-    let extra = targets
-        .iter()
-        .filter_map(|(target, _, address)| Some(Record::from_rdata(named(target)?, TTL, address_data(*address))))
-        .collect();
-    match records(name, srv) {
-        Found::Records(answers, _) => Found::Records(answers, extra),
-        nothing => nothing,
-    }
-}
-
-fn records(name: &Name, data: impl IntoIterator<Item = Option<RData>>) -> Found {
-    let made = data.into_iter().flatten().map(|each| Record::from_rdata(name.clone(), TTL, each));
-    Found::Records(made.collect(), Vec::new())
-}
-
-fn start_of_authority(zone: &str) -> Option<Record> {
-    let origin = named(&format!("{zone}."))?;
-    let soa =
-        SOA::new(named(&format!("ns.dns.{zone}."))?, named(&format!("hostmaster.{zone}."))?, 1, 7200, 1800, 86400, TTL);
-    Some(Record::from_rdata(origin, TTL, RData::SOA(soa)))
 }
 
 /// Completes a response and encodes it within the client's size limit.
@@ -315,20 +163,34 @@ fn bytes_max(request: &Message, transport: Transport) -> u16 {
     }
 }
 
-/// A response that is too long loses its additional records. If that is not enough, it is marked as truncated and has
-/// no records.
+/// A response that is too long loses its additional records. If that is not enough, it is marked as truncated and keeps
+/// the answers that fit, because some clients never retry over TCP.
 fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
-    let fitting = |reply: &Message| reply.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(bytes_max));
-    if let Some(whole) = fitting(&reply) {
-        return Some(whole);
+    let bytes_max = usize::from(bytes_max);
+    // At 64 KiB, the encoder itself drops records. It then sets the flag in the third byte.
+    let is_whole = |reply: &Message, bytes: &[u8]| reply.metadata.truncation || bytes[2] & 2 == 0;
+    let fitting =
+        |reply: &Message| reply.to_vec().ok().filter(|bytes| bytes.len() <= bytes_max && is_whole(reply, bytes));
+    let count_max = bytes_max / RECORD_BYTES_MIN;
+    if reply.answers.len() <= count_max {
+        if let Some(whole) = fitting(&reply) {
+            return Some(whole);
+        }
+        reply.additionals.clear();
+        if let Some(shorter) = fitting(&reply) {
+            return Some(shorter);
+        }
     }
     reply.additionals.clear();
-    if let Some(shorter) = fitting(&reply) {
-        return Some(shorter);
-    }
-    reply.metadata.truncation = true;
-    reply.answers.clear();
     reply.authorities.clear();
+    let answers = std::mem::take(&mut reply.answers);
+    let counts: Vec<usize> = (1..=answers.len().min(count_max)).collect();
+    let count = counts.partition_point(|count| {
+        reply.answers = answers[..*count].to_vec();
+        fitting(&reply).is_some()
+    });
+    reply.answers = answers[..count].to_vec();
+    reply.metadata.truncation = true;
     reply.to_vec().ok()
 }
 
@@ -340,50 +202,4 @@ fn malformed(query: &[u8]) -> Answer {
     }
     let reply = Message::error_msg(u16::from_be_bytes([*a, *b]), OpCode::Query, ResponseCode::FormErr);
     reply.to_vec().map_or(Answer::Drop, Answer::Reply)
-}
-
-fn named(text: &str) -> Option<Name> {
-    Name::from_ascii(text).ok()
-}
-
-fn address_data(address: IpAddr) -> RData {
-    match address {
-        IpAddr::V4(v4) => RData::A(A(v4)),
-        IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
-    }
-}
-
-fn unique<T: Ord + Clone>(all: impl Iterator<Item = T>) -> Vec<T> {
-    let mut seen = BTreeSet::new();
-    all.filter(|each| seen.insert(each.clone())).collect()
-}
-
-fn rotated(addresses: &[IpAddr], spin: u32) -> impl Iterator<Item = &IpAddr> {
-    let by = if addresses.is_empty() { 0 } else { spin as usize % addresses.len() };
-    addresses[by..].iter().chain(&addresses[..by])
-}
-
-/// `10-244-0-7` or `fd00--7` as an address.
-fn dashed_address(label: &str) -> Option<IpAddr> {
-    if label.bytes().filter(|b| *b == b'-').count() == 3
-        && let Ok(v4) = label.replace('-', ".").parse::<Ipv4Addr>()
-    {
-        return Some(IpAddr::V4(v4));
-    }
-    label.replace('-', ":").parse::<Ipv6Addr>().ok().map(IpAddr::V6)
-}
-
-/// The address in a reverse look-up (below in-addr.arpa or ip6.arpa).
-fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
-    match labels {
-        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
-        [nibbles @ .., "ip6", "arpa"] if nibbles.len() == 32 => {
-            let mut value: u128 = 0;
-            for nibble in nibbles.iter().rev() {
-                value = value << 4 | u128::from(u8::from_str_radix(nibble, 16).ok().filter(|_| nibble.len() == 1)?);
-            }
-            Some(IpAddr::V6(value.into()))
-        }
-        _ => None,
-    }
 }

@@ -1,11 +1,13 @@
 //! The index of records that the answers come from.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-/// A port with a name; a port without one has no SRV record.
+/// A port of a Service or of an endpoint. Its name may be empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
     pub name: String,
@@ -14,12 +16,13 @@ pub struct Port {
     pub number: u16,
 }
 
-/// One ready endpoint of a headless Service. hostname: the pod's, if the Service is its subdomain; else empty.
+/// One ready endpoint. hostname: the pod's, if the Service is its subdomain; else empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     pub address: IpAddr,
     pub hostname: String,
-    pub ports: Vec<Port>,
+    /// Shared, because the endpoints of a Service mostly have the same.
+    pub ports: Arc<[Port]>,
 }
 
 impl Endpoint {
@@ -32,17 +35,34 @@ impl Endpoint {
 /// The records of a Service's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Service {
-    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port> },
+    Cluster { addresses: Vec<IpAddr>, ports: Vec<Port>, endpoints: Vec<Endpoint> },
     Headless { endpoints: Vec<Endpoint> },
     External { name: String },
+}
+
+impl Service {
+    pub(crate) fn addresses(&self) -> &[IpAddr] {
+        if let Service::Cluster { addresses, .. } = self { addresses } else { &[] }
+    }
+
+    pub(crate) fn endpoints(&self) -> &[Endpoint] {
+        match self {
+            Service::Cluster { endpoints, .. } | Service::Headless { endpoints } => endpoints,
+            Service::External { .. } => &[],
+        }
+    }
+
+    fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses().iter().copied().chain(self.endpoints().iter().map(|each| each.address))
+    }
 }
 
 /// Every Service, by namespace and name. Keys are lower case, like Kubernetes names.
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     services: HashMap<String, HashMap<String, Service, FixedState>, FixedState>,
-    /// The owners of addresses, for reverse look-ups: (namespace, service, endpoint label or empty).
-    reverse: HashMap<IpAddr, (String, String, String), FixedState>,
+    /// For reverse look-ups: each address with the namespace and name of each Service that has it.
+    reverse: BTreeSet<(IpAddr, Arc<(String, String)>)>,
     /// Namespaces without Services also have names below `pod`, so they are stored separately.
     namespaces: HashMap<String, (), FixedState>,
 }
@@ -51,17 +71,8 @@ impl Index {
     /// Add or replace a Service.
     pub fn put(&mut self, namespace: &str, name: &str, service: Service) {
         self.remove(namespace, name);
-        let mut has = |address: IpAddr, label: String| {
-            self.reverse.insert(address, (namespace.into(), name.into(), label));
-        };
-        match &service {
-            Service::Cluster { addresses, .. } => addresses.iter().for_each(|address| has(*address, String::new())),
-            // an endpoint without a hostname has no name for reverse look-ups
-            Service::Headless { endpoints } => {
-                endpoints.iter().filter(|e| !e.hostname.is_empty()).for_each(|e| has(e.address, e.label()));
-            }
-            Service::External { .. } => {}
-        }
+        let owner = Arc::new((namespace.to_owned(), name.to_owned()));
+        self.reverse.extend(service.all_addresses().map(|address| (address, owner.clone())));
         self.services.entry(namespace.into()).or_default().insert(name.into(), service);
     }
 
@@ -71,15 +82,9 @@ impl Index {
         if there.is_empty() {
             self.services.remove(namespace);
         }
-        let addresses: Vec<IpAddr> = match &old {
-            Service::Cluster { addresses, .. } => addresses.clone(),
-            Service::Headless { endpoints } => endpoints.iter().map(|e| e.address).collect(),
-            Service::External { .. } => Vec::new(),
-        };
-        for address in addresses {
-            if self.reverse.get(&address).is_some_and(|(ns, n, _)| ns == namespace && n == name) {
-                self.reverse.remove(&address);
-            }
+        let owner = Arc::new((namespace.to_owned(), name.to_owned()));
+        for address in old.all_addresses() {
+            self.reverse.remove(&(address, owner.clone()));
         }
     }
 
@@ -99,8 +104,18 @@ impl Index {
         self.namespaces.contains_key(namespace) || self.services.contains_key(namespace)
     }
 
-    /// (namespace, service, label) of an address.
-    pub fn owner(&self, address: IpAddr) -> Option<&(String, String, String)> {
-        self.reverse.get(&address)
+    /// The names of an address, up to the namespace: that of the Service that owns it, or else one for each endpoint.
+    pub fn names_of(&self, address: IpAddr) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for (_, owner) in self.reverse.range((address, Arc::default())..).take_while(|(each, _)| *each == address) {
+            let (namespace, name) = &**owner;
+            let Some(service) = self.get(namespace, name) else { continue };
+            if service.addresses().contains(&address) {
+                return BTreeSet::from([format!("{name}.{namespace}")]);
+            }
+            let endpoints = service.endpoints().iter().filter(|each| each.address == address);
+            names.extend(endpoints.map(|each| format!("{}.{name}.{namespace}", each.label())));
+        }
+        names
     }
 }

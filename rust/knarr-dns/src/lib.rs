@@ -1,7 +1,7 @@
 //! Cluster DNS: the DNS wire format, and answers from an index of Services and their endpoints.
 //!
 //! Knows: the names that Kubernetes gives to Services, endpoints and pods, and their records. Does not know: sockets,
-//! clocks, upstream servers, Kubernetes objects (the caller passes simple records).
+//! clocks, Kubernetes objects (the caller passes simple records).
 //!
 //! ```text
 //!   query bytes --> answer() --> Reply(bytes)          a name of the cluster's zone, or a query that must not be forwarded
@@ -16,6 +16,9 @@
 
 mod answer;
 mod index;
+mod upstreams;
+mod zone;
 
-pub use answer::{Answer, Transport, answer, joined, server_failure};
+pub use answer::{Answer, Transport, answer, joined, relayed, server_failure};
 pub use index::{Endpoint, Index, Port, Service};
+pub use upstreams::Upstreams;

@@ -4,7 +4,9 @@
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
-use knarr_dns::{Answer, Endpoint, Index, Port, Service, Transport, answer, joined, server_failure};
+use knarr_dns::{
+    Answer, Endpoint, Index, Port, Service, Transport, Upstreams, answer, joined, relayed, server_failure,
+};
 use proptest::prelude::*;
 
 const ZONE: &str = "cluster.local";
@@ -17,16 +19,23 @@ fn index() -> Index {
     let mut index = Index::default();
     index.put_namespace("empty");
     let addresses = vec!["10.96.0.20".parse().expect("address")];
-    index.put("default", "web", Service::Cluster { addresses, ports: vec![port("http", 80)] });
+    index.put("default", "web", Service::Cluster { addresses, ports: vec![port("http", 80)], endpoints: vec![] });
     let addresses = vec!["10.96.0.21".parse().expect("address"), "fd00::21".parse().expect("address")];
-    index.put("default", "both", Service::Cluster { addresses, ports: vec![] });
+    index.put("default", "both", Service::Cluster { addresses, ports: vec![], endpoints: vec![] });
     let endpoint = |address: &str, hostname: &str| Endpoint {
         address: address.parse().expect("address"),
         hostname: hostname.into(),
-        ports: vec![port("sql", 5432)],
+        ports: [port("sql", 5432)].into(),
     };
     let endpoints = vec![endpoint("10.244.0.5", "db-0"), endpoint("10.244.0.6", "")];
     index.put("default", "db", Service::Headless { endpoints });
+    let (addresses, ports) = (vec!["10.96.0.10".parse().expect("address")], vec![port("", 53), port("metrics", 9153)]);
+    let endpoints = vec![endpoint("10.244.0.7", "one"), endpoint("10.244.0.6", "two"), endpoint("10.96.0.20", "")];
+    index.put("kube-system", "kube-dns", Service::Cluster { addresses, ports, endpoints });
+    for (name, target) in [("loop", "loop.default.svc.cluster.local"), ("dead", "x.cluster.local"), ("ip", "192.0.2.1")]
+    {
+        index.put("default", name, Service::External { name: target.into() });
+    }
     index.put("default", "nobody", Service::Headless { endpoints: vec![] });
     index.put("default", "outside", Service::External { name: "example.org".into() });
     index.put("default", "inside", Service::External { name: "web.default.svc.cluster.local".into() });
@@ -72,13 +81,16 @@ fn an_srv_query_for_65536_endpoints_gets_a_response() {
     let endpoint = |n: u32| Endpoint {
         address: std::net::Ipv4Addr::from(0x0a00_0000 + n).into(),
         hostname: String::new(),
-        ports: vec![port("sql", 5432)],
+        ports: [port("sql", 5432)].into(),
     };
     let mut index = Index::default();
     index.put("a", "db", Service::Headless { endpoints: (0..65_536).map(endpoint).collect() });
     let query = question("_sql._tcp.db.a.svc.cluster.local.", RecordType::SRV).to_vec().expect("query");
-    let Answer::Reply(reply) = answer(&index, ZONE, &query, Transport::Udp, 0) else { panic!("no reply") };
-    assert!(Message::from_vec(&reply).expect("reply").metadata.truncation);
+    for (transport, at_least) in [(Transport::Udp, 5), (Transport::Tcp, 500)] {
+        let Answer::Reply(reply) = answer(&index, ZONE, &query, transport, 0) else { panic!("no reply") };
+        let reply = Message::from_vec(&reply).expect("reply");
+        assert!(reply.metadata.truncation && reply.answers.len() >= at_least);
+    }
 }
 
 #[test]
@@ -130,6 +142,68 @@ fn what_is_not_there_is_denied_and_what_has_no_such_record_is_empty() {
     }
     for name in ["svc.cluster.local.", "default.svc.cluster.local.", "empty.svc.cluster.local.", "cluster.local."] {
         check(name, RecordType::A, "NoError");
+    }
+}
+
+#[test]
+fn a_service_and_its_endpoints_have_srv_records_for_all_ports() {
+    let (dns, db) = ("kube-dns.kube-system.svc.cluster.local.", "db.default.svc.cluster.local.");
+    check(dns, RecordType::SRV, &format!("NoError; SRV 0 50 53 {dns}; SRV 0 50 9153 {dns}"));
+    check(db, RecordType::SRV, &format!("NoError; SRV 0 50 5432 db-0.{db}; SRV 0 50 5432 10-244-0-6.{db}"));
+    check(&format!("one.{dns}"), RecordType::SRV, &format!("NoError; SRV 0 100 5432 one.{dns}"));
+    check(&format!("one.{dns}"), RecordType::A, "NoError; A 10.244.0.7");
+    check(&format!("_metrics._tcp.{dns}"), RecordType::A, "NoError; A 10.96.0.10");
+    check("both.default.svc.cluster.local.", RecordType::SRV, "NoError");
+    assert!(ask_over(&question(db, RecordType::A), Transport::Udp, 0).additionals.is_empty());
+}
+
+#[test]
+fn an_address_keeps_the_names_of_all_its_services() {
+    let (dns, db) = ("two.kube-dns.kube-system", "10-244-0-6.db.default");
+    let expected = format!("NoError; PTR {db}.svc.cluster.local.; PTR {dns}.svc.cluster.local.");
+    check("6.0.244.10.in-addr.arpa.", RecordType::PTR, &expected);
+    let mut index = index();
+    index.remove("default", "db");
+    assert_eq!(Vec::from_iter(index.names_of([10, 244, 0, 6].into())), [dns]);
+}
+
+#[test]
+fn the_zone_names_its_server_and_is_not_transferred() {
+    check("cluster.local.", RecordType::NS, "NoError; NS kube-dns.kube-system.svc.cluster.local.");
+    check("ns.dns.cluster.local.", RecordType::A, "NoError; A 10.96.0.10");
+    let transfer = ask_over(&question("cluster.local.", RecordType::AXFR), Transport::Tcp, 0);
+    assert_eq!(transfer.metadata.response_code, ResponseCode::Refused);
+}
+
+#[test]
+fn an_alias_that_leads_nowhere_has_no_records() {
+    check("loop.default.svc.cluster.local.", RecordType::A, "NoError");
+    check("dead.default.svc.cluster.local.", RecordType::A, "NoError");
+    check("dead.default.svc.cluster.local.", RecordType::CNAME, "NoError; CNAME x.cluster.local.");
+    check("outside.default.svc.cluster.local.", RecordType::SRV, "NoError");
+    check("ip.default.svc.cluster.local.", RecordType::A, "NXDomain");
+}
+
+#[test]
+fn an_answer_keeps_the_case_of_the_question() {
+    let name = "WEB.Default.svc.Cluster.local.";
+    assert_eq!(ask_over(&question(name, RecordType::A), Transport::Udp, 0).answers[0].name.to_ascii(), name);
+}
+
+#[test]
+fn the_longest_stub_domain_gets_the_query() {
+    let mut upstreams = Upstreams::new(vec!["default"]);
+    for domain in ["lab.corp", "corp", "10.in-addr.arpa."] {
+        upstreams.add_stub(domain, vec![domain]).expect("a domain");
+    }
+    for (name, expected) in [
+        ("corp.", "corp"),
+        ("a.LAB.corp.", "lab.corp"),
+        ("alab.corp.", "corp"),
+        ("1.0.0.10.in-addr.arpa.", "10.in-addr.arpa."),
+        ("corp.example.", "default"),
+    ] {
+        assert_eq!(upstreams.servers(&question(name, RecordType::A).to_vec().expect("query")), [expected]);
     }
 }
 
@@ -191,9 +265,9 @@ fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
             Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
         (whole.answers.len(), whole.metadata.truncation)
     };
-    assert_eq!(resolve(Transport::Udp, false, 40, false), (0, true));
+    assert_eq!(resolve(Transport::Udp, false, 40, false), (27, true));
     assert_eq!(resolve(Transport::Udp, true, 40, false), (41, false));
-    assert_eq!(resolve(Transport::Udp, true, 100, false), (0, true));
+    assert_eq!(resolve(Transport::Udp, true, 100, false), (71, true));
     assert_eq!(resolve(Transport::Tcp, false, 100, false), (101, false));
     assert_eq!(resolve(Transport::Udp, false, 0, true), (1, true));
 }
@@ -224,7 +298,7 @@ fn a_datagram_keeps_to_what_the_client_takes() {
         .map(|n| Endpoint {
             address: format!("10.244.1.{n}").parse().expect("address"),
             hostname: String::new(),
-            ports: vec![],
+            ports: [].into(),
         })
         .collect();
     index.put("d", "many", Service::Headless { endpoints });
@@ -234,13 +308,25 @@ fn a_datagram_keeps_to_what_the_client_takes() {
         other => panic!("{other:?}"),
     };
     let (length, short) = reply(&query, Transport::Udp);
-    assert!(length <= 512 && short.metadata.truncation && short.answers.is_empty());
+    assert!(length <= 512 && short.metadata.truncation && short.answers.len() == 29);
     assert_eq!(reply(&query, Transport::Tcp).1.answers.len(), 200);
     let mut edns = Edns::new();
-    edns.set_max_payload(4096);
+    edns.set_max_payload(1232);
     query.set_edns(edns);
     let (length, longer) = reply(&query, Transport::Udp);
-    assert!(length <= 1232 && longer.metadata.truncation && longer.edns.is_some());
+    assert!(length <= 1232 && longer.metadata.truncation && longer.edns.is_some() && longer.answers.len() == 73);
+    query.edns.insert(Edns::new()).set_max_payload(4096);
+    let (_, whole) = reply(&query, Transport::Udp);
+    assert!(!whole.metadata.truncation && whole.answers.len() == 200);
+
+    // an upstream server that sends all of them to a client without EDNS
+    query.edns = None;
+    let cut = relayed(
+        &query.to_vec().expect("query"),
+        reply(&query, Transport::Tcp).1.to_vec().expect("all"),
+        Transport::Udp,
+    );
+    assert_eq!(Message::from_vec(&cut).expect("reply").answers, short.answers);
 }
 
 #[test]

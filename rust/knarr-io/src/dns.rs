@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use knarr_dns::{Answer, Index, Transport, answer, joined, server_failure};
+use knarr_dns::{Answer, Index, Transport, Upstreams, answer, joined, relayed, server_failure};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -29,7 +29,7 @@ const MESSAGE_BYTES_MAX: usize = 65_535;
 struct Shared {
     index: RwLock<Index>,
     zone: String,
-    upstreams: RwLock<Vec<SocketAddr>>,
+    upstreams: RwLock<Upstreams<SocketAddr>>,
     spin: AtomicU32,
     answered: AtomicU64,
     forwarded: AtomicU64,
@@ -49,7 +49,7 @@ impl DnsServer {
         let shared = Shared {
             index: RwLock::new(Index::default()),
             zone: zone.to_ascii_lowercase(),
-            upstreams: RwLock::new(Vec::new()),
+            upstreams: RwLock::new(Upstreams::new(Vec::new())),
             spin: AtomicU32::new(0),
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
@@ -68,8 +68,8 @@ impl DnsServer {
         Ok(())
     }
 
-    /// Set the upstream servers for names outside the zone, in this order.
-    pub fn set_upstreams(&self, upstreams: Vec<SocketAddr>) {
+    /// Set the upstream servers for names outside the zone.
+    pub fn set_upstreams(&self, upstreams: Upstreams<SocketAddr>) {
         *self.shared.upstreams.write() = upstreams;
     }
 
@@ -165,14 +165,14 @@ impl Shared {
                 None => Some(reply),
             },
             _ => match self.ask_upstream(query, transport).await {
-                Some(reply) => Some(reply),
+                Some(reply) => Some(relayed(query, reply, transport)),
                 None => server_failure(query, transport),
             },
         }
     }
 
     async fn ask_upstream(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let upstreams = self.upstreams.read().clone();
+        let upstreams = self.upstreams.read().servers(query).to_vec();
         for upstream in upstreams {
             let asked = timeout(UPSTREAM_TIMEOUT, ask(upstream, query, transport)).await;
             if let Ok(Ok(reply)) = asked {
@@ -194,12 +194,12 @@ async fn ask(upstream: SocketAddr, query: &[u8], transport: Transport) -> io::Re
     let socket = UdpSocket::bind(any).await?; // use a new port for each query, so that responses are hard to forge
     socket.connect(upstream).await?;
     socket.send(query).await?;
-    let mut buffer = vec![0u8; 4096];
+    let mut buffer = Vec::with_capacity(MESSAGE_BYTES_MAX);
     loop {
-        let length = socket.recv(&mut buffer).await?;
+        buffer.clear();
+        let length = socket.recv_buf(&mut buffer).await?;
         // check that it is a response with the id of the query
         if length >= 12 && buffer[..2] == query[..2] && buffer[2] & 0x80 != 0 {
-            buffer.truncate(length);
             return Ok(buffer);
         }
     }

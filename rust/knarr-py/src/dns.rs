@@ -1,8 +1,10 @@
 //! `Dns`: the cluster's DNS server. Python gives it the records.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
 
-use knarr_dns::{Endpoint, Port, Service};
+use knarr_dns::{Endpoint, Port, Service, Upstreams};
 use knarr_io::dns::DnsServer;
 use pyo3::exceptions::{PyOSError, PyValueError};
 use pyo3::prelude::*;
@@ -10,6 +12,8 @@ use pyo3::prelude::*;
 use crate::runtime::runtime;
 
 type Ports = Vec<(String, String, u16)>;
+type Endpoints = Vec<(String, String, Ports)>;
+type Servers = Vec<(String, u16)>;
 
 /// Dns(zone): answers queries for names below `zone` ("cluster.local") from its records, and asks upstream servers for
 /// others.
@@ -30,31 +34,39 @@ impl Dns {
         py.detach(|| runtime.block_on(self.0.listen(at))).map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
     }
 
-    /// set_upstreams([(address, port)]): the servers for other names, in this order.
-    fn set_upstreams(&self, upstreams: Vec<(String, u16)>) -> PyResult<()> {
-        let parsed: PyResult<Vec<SocketAddr>> =
-            upstreams.iter().map(|(address, port)| upstream(address, *port)).collect();
-        self.0.set_upstreams(parsed?);
+    /// set_upstreams([(address, port)], {domain: [(address, port)]}): the servers for other names, in this order.
+    #[pyo3(signature = (upstreams, stub_domains = None))]
+    fn set_upstreams(&self, upstreams: Servers, stub_domains: Option<BTreeMap<String, Servers>>) -> PyResult<()> {
+        let servers =
+            |all: Servers| all.iter().map(|(address, port)| upstream(address, *port)).collect::<PyResult<_>>();
+        let mut upstreams = Upstreams::new(servers(upstreams)?);
+        for (domain, stub) in stub_domains.unwrap_or_default() {
+            upstreams.add_stub(&domain, servers(stub)?).map_err(PyValueError::new_err)?;
+        }
+        self.0.set_upstreams(upstreams);
         Ok(())
     }
 
     /// A Service with its own addresses. ports: [(name, protocol, number)], protocol in lower case.
-    fn put_cluster(&self, namespace: &str, name: &str, addresses: Vec<String>, ports: Ports) -> PyResult<()> {
-        let addresses: PyResult<Vec<IpAddr>> = addresses.iter().map(|each| parsed(each)).collect();
-        let service = Service::Cluster { addresses: addresses?, ports: listed(ports) };
+    #[pyo3(signature = (namespace, name, addresses, ports, endpoints = None))]
+    fn put_cluster(
+        &self,
+        namespace: &str,
+        name: &str,
+        addresses: Vec<String>,
+        ports: Ports,
+        endpoints: Option<Endpoints>,
+    ) -> PyResult<()> {
+        let addresses = addresses.iter().map(|each| parsed(each)).collect::<PyResult<_>>()?;
+        let endpoints = parsed_endpoints(endpoints.unwrap_or_default())?;
+        let service = Service::Cluster { addresses, ports: listed(ports), endpoints };
         self.0.update(|index| index.put(namespace, name, service));
         Ok(())
     }
 
     /// A headless Service. endpoints: [(address, hostname, ports)].
-    fn put_headless(&self, namespace: &str, name: &str, endpoints: Vec<(String, String, Ports)>) -> PyResult<()> {
-        let endpoints: PyResult<Vec<Endpoint>> = endpoints
-            .into_iter()
-            .map(|(address, hostname, ports)| {
-                Ok(Endpoint { address: parsed(&address)?, hostname, ports: listed(ports) })
-            })
-            .collect();
-        let service = Service::Headless { endpoints: endpoints? };
+    fn put_headless(&self, namespace: &str, name: &str, endpoints: Endpoints) -> PyResult<()> {
+        let service = Service::Headless { endpoints: parsed_endpoints(endpoints)? };
         self.0.update(|index| index.put(namespace, name, service));
         Ok(())
     }
@@ -93,6 +105,19 @@ fn upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
     }
     let scoped = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
     scoped.ok_or_else(|| PyValueError::new_err(format!("{address:?} names an unknown interface")))
+}
+
+fn parsed_endpoints(endpoints: Endpoints) -> PyResult<Vec<Endpoint>> {
+    let mut shared: Arc<[Port]> = Arc::default();
+    let mut all = Vec::with_capacity(endpoints.len());
+    for (address, hostname, ports) in endpoints {
+        let ports = listed(ports);
+        if *shared != *ports {
+            shared = ports.into();
+        }
+        all.push(Endpoint { address: parsed(&address)?, hostname, ports: shared.clone() });
+    }
+    Ok(all)
 }
 
 fn listed(ports: Ports) -> Vec<Port> {

@@ -7,16 +7,16 @@ use hickory_proto::rr::{Name, RecordType};
 use knarr_dns::{Answer, Endpoint, Index, Port, Service, Transport};
 
 const ZONE: &str = "cluster.local";
-const UDP_BYTES_MAX: usize = 1232;
+const UDP_BYTES_MAX: usize = 4096;
 
 static INDEX: LazyLock<Index> = LazyLock::new(|| {
     let ports = vec![Port { name: "http".into(), protocol: "tcp".into(), number: 80 }];
     let endpoint =
-        |n: u8| Endpoint { address: [10, 244, 0, n].into(), hostname: format!("web-{n}"), ports: ports.clone() };
+        |n: u8| Endpoint { address: [10, 244, 0, n].into(), hostname: format!("web-{n}"), ports: ports.clone().into() };
     let addresses = vec![[10, 96, 0, 1].into(), "fd00::1".parse().unwrap()];
     let mut index = Index::default();
     index.put("default", "db", Service::Headless { endpoints: (1..40).map(endpoint).collect() });
-    index.put("default", "web", Service::Cluster { addresses, ports });
+    index.put("default", "web", Service::Cluster { addresses, endpoints: vec![endpoint(1)], ports });
     for (name, target) in [("out", "example.com"), ("in", "web.default.svc.cluster.local"), ("loop", NAMES[0])] {
         index.put("default", name, Service::External { name: target.into() });
     }

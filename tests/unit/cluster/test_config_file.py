@@ -55,6 +55,14 @@ def test_the_documented_example_is_read(machine: Machine) -> None:
     assert load(machine.data_dir) == config
 
 
+def test_a_stub_domain_may_have_several_servers(machine: Machine) -> None:
+    config = machine.start("dns-stub-domains: [Corp.=192.0.2.1, 'corp=[fd00::1]:5353', consul=127.0.0.1:8600]")
+    assert node_settings.stub_domains(config.dns_stub_domains, "cluster.local", "10.96.0.10") == {
+        "corp": [("192.0.2.1", 53), ("fd00::1", 5353)],
+        "consul": [("127.0.0.1", 8600)],
+    }
+
+
 def test_the_accepted_signals_are_those_that_the_agent_measures() -> None:
     assert set(node_settings.SIGNALS) == set(THRESHOLDS)
 
@@ -104,6 +112,11 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("system-reserved: memory=1e999999999", "not a valid amount"),
         ("system-reserved: gpu=1", "cpu, memory"),
         ("eviction-hard: memory.available<120%", "not a valid amount"),
+        ("dns-stub-domains: corp=ns.corp", "is invalid"),
+        ("dns-stub-domains: corp=192.0.2.1:0", "is invalid"),
+        ("dns-stub-domains: a..b=192.0.2.1", "is invalid"),
+        ("dns-stub-domains: a.cluster.local=192.0.2.1", "the cluster's own domain"),
+        ("dns-stub-domains: corp=10.96.0.10", "the cluster's DNS itself"),
         ("service-node-port-range: 9-8", "not a port range"),
         ("cluster-domain: a_b", "not a DNS domain"),
         ("service-cidr: 10.244.0.0/20", "overlap"),

@@ -40,6 +40,7 @@ class Networking:
             cni_bin_dirs=config.cni_bin_dirs,
             dns_address=config.dns_address,
             api_address=config.api_address,
+            dns_stub_domains=config.dns_stub_domains,
         )
         self._network = NodeNetwork(
             settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods, own_node=own_node

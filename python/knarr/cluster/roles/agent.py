@@ -50,6 +50,7 @@ def for_cluster(config: Config) -> None:
         system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
         cluster_domain=config.cluster_domain,
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
+        dns_stub_domains=node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
         logs=log_config.log_settings(config),

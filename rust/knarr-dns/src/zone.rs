@@ -1,0 +1,252 @@
+//! The records of the cluster's zone. Its names, read from the right:
+//!
+//! ```text
+//!                        NAME.NAMESPACE.svc.ZONE      A/AAAA and SRV of a Service; CNAME of an ExternalName
+//!                  LABEL.NAME.NAMESPACE.svc.ZONE      A/AAAA and SRV of one endpoint
+//!        _PORT._PROTOCOL.NAME.NAMESPACE.svc.ZONE      the same for one port
+//!                     A-B-C-D.NAMESPACE.pod.ZONE      A of the address that the name says
+//!                               dns-version.ZONE      TXT, the version of the specification
+//!                                    ns.dns.ZONE      A of the server
+//!                                           ZONE      SOA and NS
+//! ```
+//!
+//! Source: CoreDNS 1.12, `plugin/kubernetes` with `pods insecure`.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+
+use crate::index::{Index, Port, Service};
+
+/// Seconds that an answer may be kept. Short, because endpoints come and go.
+const TTL: u32 = 5;
+/// Aliases of aliases that are followed.
+const ALIASES_MAX: usize = 11;
+const SPECIFICATION: &str = "1.1.0";
+/// The namespace and name of the Service at which this server answers.
+const SERVER: (&str, &str) = ("kube-system", "kube-dns");
+
+/// The records of one type at a name that exists. There may be none.
+#[derive(Default)]
+pub(crate) struct Records {
+    pub answers: Vec<Record>,
+    pub additional: Vec<Record>,
+}
+
+/// An address and port that a name leads to. label: of an endpoint.
+struct Target {
+    label: Option<String>,
+    address: IpAddr,
+    port: Option<u16>,
+}
+
+pub(crate) struct Zone<'a> {
+    pub index: &'a Index,
+    /// In lower case, without the last dot.
+    pub domain: &'a str,
+    /// Rotates the records of a name.
+    pub spin: u32,
+}
+
+impl Zone<'_> {
+    /// The labels in front of the domain; None if the name is outside the zone.
+    fn within<'n>(&self, labels: &'n [&'n str]) -> Option<&'n [&'n str]> {
+        let (inner, domain) = labels.split_at(labels.len().checked_sub(self.domain.split('.').count())?);
+        domain.iter().copied().eq(self.domain.split('.')).then_some(inner)
+    }
+
+    pub fn contains(&self, name: &Name) -> bool {
+        with_labels(name, |labels| self.within(labels).is_some())
+    }
+
+    /// The names of an address, if `name` is a reverse name and the cluster has that address.
+    pub fn reverse(&self, name: &Name, kind: RecordType) -> Option<Records> {
+        let names = self.index.names_of(with_labels(name, reverse_address)?);
+        let data = names.iter().filter_map(|each| self.name(&format!("{each}.svc"))).map(|each| RData::PTR(PTR(each)));
+        (!names.is_empty()).then(|| records(name, kind, data))
+    }
+
+    /// None: the name does not exist. Aliases within the zone are followed, and left out if they lead to no record.
+    pub fn resolve(&self, name: &Name, kind: RecordType) -> Option<Records> {
+        let mut found = self.look_up(name, kind)?;
+        while let Some(target) = open_alias(&found.answers, kind).filter(|target| self.contains(target)) {
+            match self.look_up(target, kind) {
+                Some(more) if !more.answers.is_empty() && found.answers.len() <= ALIASES_MAX => {
+                    found.answers.extend(more.answers);
+                }
+                _ => return Some(Records::default()),
+            }
+        }
+        Some(found)
+    }
+
+    pub fn start_of_authority(&self) -> Option<Record> {
+        let soa = SOA::new(self.name("ns.dns")?, self.name("hostmaster")?, 1, 7200, 1800, 86400, TTL);
+        Some(Record::from_rdata(Name::from_ascii(format!("{}.", self.domain)).ok()?, TTL, RData::SOA(soa)))
+    }
+
+    fn name(&self, inner: &str) -> Option<Name> {
+        Name::from_ascii(format!("{inner}.{}.", self.domain)).ok()
+    }
+
+    fn look_up(&self, name: &Name, kind: RecordType) -> Option<Records> {
+        with_labels(name, |labels| match self.within(labels)? {
+            [] if kind == RecordType::NS => self.name_server(name),
+            [] => Some(records(name, kind, self.start_of_authority().map(|soa| soa.data))),
+            ["svc" | "pod"] => Some(Records::default()),
+            ["dns-version"] => Some(records(name, kind, [RData::TXT(TXT::new(vec![SPECIFICATION.into()]))])),
+            ["ns", "dns"] => Some(records(name, kind, self.server_addresses())),
+            [namespace, "svc" | "pod"] => self.index.has_namespace(namespace).then(Records::default),
+            [dashed, namespace, "pod"] if self.index.has_namespace(namespace) => {
+                Some(records(name, kind, [address_data(dashed_address(dashed)?)]))
+            }
+            [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
+                Service::External { name: target } if rest.is_empty() => alias(name, kind, target),
+                found => self.of_targets(name, kind, (service, namespace), targets(found, rest)),
+            },
+            _ => None,
+        })
+    }
+
+    fn server_addresses(&self) -> impl Iterator<Item = RData> {
+        self.index.get(SERVER.0, SERVER.1).into_iter().flat_map(Service::addresses).copied().map(address_data)
+    }
+
+    fn name_server(&self, name: &Name) -> Option<Records> {
+        let server = self.name(&format!("{}.{}.svc", SERVER.1, SERVER.0))?;
+        let additional = self.server_addresses().map(|data| Record::from_rdata(server.clone(), TTL, data)).collect();
+        Some(Records { additional, ..records(name, RecordType::NS, [RData::NS(NS(server))]) })
+    }
+
+    fn of_targets(
+        &self,
+        name: &Name,
+        kind: RecordType,
+        (service, namespace): (&str, &str),
+        mut targets: Vec<Target>,
+    ) -> Option<Records> {
+        let by = (self.spin as usize).checked_rem(targets.len())?;
+        targets.rotate_left(by);
+        let mut addresses = BTreeSet::new();
+        if kind != RecordType::SRV {
+            let unique = targets.iter().filter(|each| addresses.insert((None, each.address)));
+            return Some(records(name, kind, unique.map(|each| address_data(each.address))));
+        }
+        let weight = (100 / targets.len()).max(1) as u16;
+        let (mut found, mut ports) = (Records::default(), BTreeSet::new());
+        for Target { label, address, port } in &targets {
+            let prefix = label.as_ref().map(|label| format!("{label}.")).unwrap_or_default();
+            let (Some(port), Some(host)) = (port, self.name(&format!("{prefix}{service}.{namespace}.svc"))) else {
+                continue;
+            };
+            if addresses.insert((label.as_deref(), *address)) {
+                found.additional.push(Record::from_rdata(host.clone(), TTL, address_data(*address)));
+            }
+            if ports.insert((label, port)) {
+                found.answers.push(Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, *port, host))));
+            }
+        }
+        Some(found)
+    }
+}
+
+/// What `rest`.SERVICE leads to: the Service itself, an endpoint, or a port.
+fn targets(service: &Service, rest: &[&str]) -> Vec<Target> {
+    let (label, port, protocol) = match *rest {
+        [] => (None, "", ""),
+        [label] => (Some(label), "", ""),
+        [port, protocol] => (None, port, protocol),
+        _ => return Vec::new(),
+    };
+    let [port, protocol] = [port, protocol].map(|each| each.strip_prefix('_').unwrap_or(each));
+    let mut found = Vec::new();
+    let mut add = |label: Option<String>, address: IpAddr, ports: &[Port]| {
+        if ports.is_empty() && port.is_empty() && protocol.is_empty() {
+            found.push(Target { label: label.clone(), address, port: None });
+        }
+        let selects = |asked: &str, actual: &str| asked.is_empty() || asked == actual;
+        let selected = ports.iter().filter(|each| selects(port, &each.name) && selects(protocol, &each.protocol));
+        found.extend(selected.map(|each| Target { label: label.clone(), address, port: Some(each.number) }));
+    };
+    match service {
+        Service::Cluster { addresses, ports, .. } if label.is_none() => {
+            addresses.iter().for_each(|address| add(None, *address, ports));
+        }
+        _ => {
+            for endpoint in service.endpoints() {
+                let own = endpoint.label();
+                if label.is_none_or(|label| label == own) {
+                    add(Some(own), endpoint.address, &endpoint.ports);
+                }
+            }
+        }
+    }
+    found
+}
+
+/// The record of an ExternalName. An IP address is no name, so such a Service has none.
+fn alias(name: &Name, kind: RecordType, target: &str) -> Option<Records> {
+    if target.parse::<IpAddr>().is_ok() {
+        return None;
+    }
+    let target = Name::from_ascii(format!("{}.", target.trim_end_matches('.'))).ok();
+    let data = target.filter(|_| matches!(kind, RecordType::A | RecordType::AAAA | RecordType::CNAME));
+    Some(records(name, RecordType::CNAME, data.map(|target| RData::CNAME(CNAME(target)))))
+}
+
+/// The target of the last record, if that is an alias and the query asked for something else.
+pub(crate) fn open_alias(answers: &[Record], kind: RecordType) -> Option<&Name> {
+    match &answers.last()?.data {
+        RData::CNAME(CNAME(target)) if kind != RecordType::CNAME => Some(target),
+        _ => None,
+    }
+}
+
+/// Those of `data` that have the requested type.
+fn records(name: &Name, kind: RecordType, data: impl IntoIterator<Item = RData>) -> Records {
+    let requested = data.into_iter().filter(|each| kind == RecordType::ANY || each.record_type() == kind);
+    Records {
+        answers: requested.map(|each| Record::from_rdata(name.clone(), TTL, each)).collect(),
+        additional: Vec::new(),
+    }
+}
+
+/// Calls `with` with the labels of a name in lower case.
+fn with_labels<T>(name: &Name, with: impl FnOnce(&[&str]) -> T) -> T {
+    let lower = name.to_lowercase();
+    with(&lower.iter().map(|label| std::str::from_utf8(label).unwrap_or("\u{fffd}")).collect::<Vec<_>>())
+}
+
+fn address_data(address: IpAddr) -> RData {
+    match address {
+        IpAddr::V4(v4) => RData::A(A(v4)),
+        IpAddr::V6(v6) => RData::AAAA(AAAA(v6)),
+    }
+}
+
+/// `10-244-0-7` or `fd00--7` as an address.
+fn dashed_address(label: &str) -> Option<IpAddr> {
+    if label.bytes().filter(|b| *b == b'-').count() == 3
+        && let Ok(v4) = label.replace('-', ".").parse::<Ipv4Addr>()
+    {
+        return Some(IpAddr::V4(v4));
+    }
+    label.replace('-', ":").parse::<Ipv6Addr>().ok().map(IpAddr::V6)
+}
+
+/// The address in a reverse look-up (below in-addr.arpa or ip6.arpa).
+fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
+    match labels {
+        [d, c, b, a, "in-addr", "arpa"] => format!("{a}.{b}.{c}.{d}").parse().ok().map(IpAddr::V4),
+        [nibbles @ .., "ip6", "arpa"] if nibbles.len() == 32 => {
+            let mut value: u128 = 0;
+            for nibble in nibbles.iter().rev() {
+                value = value << 4 | u128::from(u8::from_str_radix(nibble, 16).ok().filter(|_| nibble.len() == 1)?);
+            }
+            Some(IpAddr::V6(value.into()))
+        }
+        _ => None,
+    }
+}
