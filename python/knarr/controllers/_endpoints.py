@@ -29,6 +29,13 @@ class Service(NamedTuple):
     families: Annotated[list[str] | None, "spec.ipFamilies"]
     not_ready_too: Annotated[bool | None, "spec.publishNotReadyAddresses"]
     distribution: Annotated[str | None, "spec.trafficDistribution"]
+    topology_mode: Annotated[str | None, "metadata.annotations['service.kubernetes.io/topology-mode']"]
+    topology_hints: Annotated[str | None, "metadata.annotations['service.kubernetes.io/topology-aware-hints']"]
+
+    @property
+    def topology_aware(self) -> bool:
+        """The older annotation takes precedence."""
+        return (self.topology_mode if self.topology_hints is None else self.topology_hints) in ("Auto", "auto")
 
     @property
     def headless(self) -> bool:

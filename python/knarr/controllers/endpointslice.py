@@ -27,6 +27,7 @@ from knarr.controllers._endpoints import (
     same_ports,
     target,
 )
+from knarr.controllers._topology import Node, NoHints, assign, zone_shares
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     ENDPOINT_SLICES,
@@ -36,7 +37,7 @@ from knarr.controllers.runtime.objects import (
     controller_reference,
     split,
 )
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
 
 MANAGER: Final = "endpointslice-controller.k8s.io"
@@ -45,6 +46,7 @@ _MANAGED: Final = "endpointslice.kubernetes.io/managed-by"
 _HEADLESS: Final = "service.kubernetes.io/headless"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _MAX: Final = 100
+_ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
 _GATHERED_FROM: Final = 1000  # nodes
 _NODES_PER_SECOND: Final = 3000  # per Service: with 30,000 nodes, it is written every 10 s
 
@@ -61,14 +63,6 @@ class Slice(NamedTuple):
     ports: Annotated[list[dict[str, Any]] | None, "ports"]
 
 
-class Node(NamedTuple):
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
-
-
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: namespace/name of a Service."""
     plan = Plan()
@@ -79,6 +73,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     written: dict[str, datetime] = views.memory.setdefault("written", {})
     if service is None or service.type == "ExternalName":
         written.pop(key, None)
+        views.memory.pop(key, None)
         # The garbage collector deletes the slices of deleted Services; an ExternalName needs none.
         if service is not None:
             plan.writes += [_delete(row) for row in slices]
@@ -92,6 +87,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if belongs(pod, service, terminating=True)
     ]
     wanted = _wanted(views, service, pods)
+    if service.topology_aware:
+        plan.requeue_after = _ZONES_SECONDS
+        _hint_zones(views, plan, service, wanted)
+    else:
+        views.memory.pop(key, None)
     marks = (labels, changed_at(service, pods))
     taken: set[str] = set()
     for (family, ports_text), endpoints in sorted(wanted.items(), key=lambda item: (item[0][0] != "IPv4", item[0])):
@@ -104,7 +104,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if plan.writes and nodes >= _GATHERED_FROM:
         left = nodes / _NODES_PER_SECOND - (now - written.get(key, datetime.min.replace(tzinfo=UTC))).total_seconds()
         if left > 0:
-            return Plan(requeue_after=left)
+            return Plan(requeue_after=left, events=plan.events)
         written[key] = now
     return plan
 
@@ -151,10 +151,30 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
 
 def _hints(service: Service, endpoint: Object) -> Object:
     """Whom a ready endpoint should serve under the Service's trafficDistribution."""
-    if service.distribution not in _DISTRIBUTIONS or not endpoint["conditions"]["ready"]:
+    if service.topology_aware or service.distribution not in _DISTRIBUTIONS or not endpoint["conditions"]["ready"]:
         return {}
     node = endpoint.get("nodeName") if service.distribution == "PreferSameNode" else None
     return {field: [{"name": name}] for field, name in (("forZones", endpoint.get("zone")), ("forNodes", node)) if name}
+
+
+def _hint_zones(views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]) -> None:
+    """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
+    shares = zone_shares(views[Node].all())
+    told: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
+    about = reference(SERVICES, service.namespace, service.name, service.uid)
+    for family in sorted({family for family, _ in desired}):
+        endpoints = {uid: each for (own, _), group in desired.items() if own == family for uid, each in group.items()}
+        ready = [endpoints[uid] for uid in sorted(endpoints) if endpoints[uid]["conditions"]["ready"]]
+        try:
+            for endpoint, zone in zip(ready, assign([each.get("zone") for each in ready], shares), strict=True):
+                endpoint["hints"] = {"forZones": [{"name": zone}]}
+            text = f"Topology Aware Hints has been enabled, addressType: {family}"
+            event = Event(about, "TopologyAwareHintsEnabled", text)
+        except NoHints as why:
+            event = Event(about, "TopologyAwareHintsDisabled", f"{why}, addressType: {family}", "Warning")
+        if told.get(family) != event.message:
+            told[family] = event.message
+            plan.events.append(event)
 
 
 def _settle(

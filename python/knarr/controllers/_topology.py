@@ -1,0 +1,74 @@
+"""Topology-aware routing (`service.kubernetes.io/topology-mode: Auto`): assigns a Service's ready endpoints to zones,
+in proportion to the zones' CPUs.
+
+Source, also of the messages: `k8s.io/endpointslice` `topologycache`.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, Final, NamedTuple
+
+from knarr.codec import Quantity
+
+_OVERLOAD_MAX: Final = 0.2
+"""How much more than its share of the traffic an endpoint may get."""
+
+
+class Node(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+    control_plane: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
+    master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/master']"]
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    cpu: Annotated[str | None, "status.allocatable.cpu"]
+
+
+class NoHints(Exception):
+    """Why hints would be unsafe."""
+
+
+def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:
+    """Each zone's part of the CPUs of the ready nodes, without masters. Empty unless all have a zone and CPUs."""
+    cpus: Counter[str] = Counter()
+    for node in nodes:
+        if node.ready == "True" and node.control_plane is None and node.master is None:
+            millicores = Quantity(node.cpu or "0").milli
+            if not node.zone or millicores <= 0:
+                return {}
+            cpus[node.zone] += millicores
+    return {zone: millicores / cpus.total() for zone, millicores in sorted(cpus.items())}
+
+
+def assign(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
+    """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises NoHints."""
+    if len(shares) < 2:
+        raise NoHints("Insufficient Node information: allocatable CPU or zone not specified on one or more nodes")
+    counts = f"({len(own_zones)} endpoints, {len(shares)} zones)"
+    if len(own_zones) < len(shares):
+        raise NoHints(f"Insufficient number of endpoints {counts}")
+    desired = {zone: share * len(own_zones) for zone, share in shares.items()}
+    least = {zone: math.ceil(count * (1 / (1 + _OVERLOAD_MAX))) for zone, count in desired.items()}
+    if sum(least.values()) > len(own_zones):
+        why = "Unable to allocate minimum required endpoints to each zone without exceeding overload threshold"
+        raise NoHints(f"{why} {counts}")
+    zones = [zone for zone in own_zones if zone]
+    if len(zones) < len(own_zones):
+        raise NoHints("One or more endpoints do not have a zone specified")
+    positions: dict[str, list[int]] = {zone: [] for zone in shares}
+    for position, zone in enumerate(zones):
+        positions.setdefault(zone, []).append(position)
+    surplus = {zone: len(positions[zone]) - max(desired[zone], least[zone]) for zone in shares}
+    while True:
+        giver, taker = max(surplus, key=surplus.__getitem__), min(surplus, key=surplus.__getitem__)
+        amounts = surplus[giver], -surplus[taker]
+        if max(amounts) < 1 or min(amounts) < 0.5:
+            return zones
+        zones[positions[giver].pop()] = taker
+        surplus[giver] -= 1
+        surplus[taker] += 1
