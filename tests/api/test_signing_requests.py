@@ -128,3 +128,21 @@ def test_approving_and_signing_need_a_permission_for_the_signer(shared: Target) 
 
     eventually(lambda: codes("approval", APPROVED) == [200, 403])
     assert codes("status", {"type": "Failed", "status": "True"}) == [403, 200]
+
+
+def test_cluster_info_is_the_only_object_that_anonymous_clients_read(shared: Target) -> None:
+    if shared.foreign:
+        pytest.skip("in Kubernetes, kubeadm grants this with a RoleBinding")
+    public = "/api/v1/namespaces/kube-public/configmaps"
+    for name in ("cluster-info", "other"):
+        ensure(shared, public, name, data={"kubeconfig": "x"})
+    assert shared.http("GET", f"{public}/cluster-info", certified=False).json()["data"] == {"kubeconfig": "x"}
+    for method, path in (
+        ("GET", public),
+        ("GET", f"{public}/other"),
+        ("GET", f"{public}/cluster-info/status"),
+        ("GET", f"{public}?watch=1&fieldSelector=metadata.name%3Dcluster-info"),
+        ("GET", "/api/v1/namespaces/default/configmaps/cluster-info"),
+        ("DELETE", f"{public}/cluster-info"),
+    ):
+        assert shared.http(method, path, certified=False).code == 401, path

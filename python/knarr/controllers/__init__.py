@@ -17,12 +17,14 @@ if TYPE_CHECKING:
 
 NAMES = (
     "attach_detach",
+    "bootstrap_signer",
     "certificate_signing",
     "clusterrole_aggregation",
     "cronjob",
     "daemonset",
     "deployment",
     "disruption",
+    "dns_endpoints",
     "endpoints",
     "endpointslice",
     "endpointslice_mirroring",

@@ -63,9 +63,12 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for current requests when the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
+/// The only object that anonymous users may read: the CA and its signatures, with which a kubelet joins.
+const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+
 /// Health, version and the CA: everything that anonymous users may read.
 pub fn anonymous_paths() -> Vec<String> {
-    ["/healthz", "/livez", "/readyz", "/version", "/ca.crt"].map(str::to_owned).to_vec()
+    ["/healthz", "/livez", "/readyz", "/version", "/ca.crt", CLUSTER_INFO].map(str::to_owned).to_vec()
 }
 
 /// The server could not be set up.

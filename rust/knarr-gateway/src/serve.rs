@@ -210,8 +210,11 @@ impl Gateway {
         let below = |open: &String| {
             info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
-        let open =
-            info.resource.is_none() && matches!(info.verb, "get" | "head") && self.anonymous_paths.iter().any(below);
+        let listed = match info.resource {
+            None => self.anonymous_paths.iter().any(below),
+            Some(_) => self.anonymous_paths.iter().any(|open| *open == info.path),
+        };
+        let open = listed && matches!(info.verb, "get" | "head");
         let user = match identity {
             Identity::User(user) => user,
             Identity::Anonymous if open => Arc::new(User {

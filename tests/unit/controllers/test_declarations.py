@@ -42,8 +42,9 @@ def test_few_kinds_are_made_by_several() -> None:
             if "create" in write.verbs:
                 creators.setdefault(write.resource.group_resource, set()).add(controller.name)
     several = {kind: names for kind, names in creators.items() if len(names) > 1}
-    assert several.pop("endpointslices.discovery.k8s.io") == {"endpointslice", "endpointslice-mirroring"}
     assert several == {
+        "configmaps": {"bootstrap-signer", "root-ca-certificate-publisher"},
+        "endpointslices.discovery.k8s.io": {"dns-endpoints", "endpointslice", "endpointslice-mirroring"},
         "controllerrevisions.apps": {"daemonset", "statefulset"},
         "persistentvolumeclaims": {"ephemeral-volume", "statefulset"},
         "pods": {"daemonset", "job", "replicaset", "replicationcontroller", "statefulset"},

@@ -10,7 +10,7 @@ from knarr.controllers.runtime import RunConfig, run
 
 def for_cluster(config: Config) -> None:
     """Run next to this machine's server until SIGTERM."""
-    paths = config.paths
+    paths, endpoint = config.paths, config.control_plane_endpoint
     run(
         RunConfig(
             kubeconfig=str(paths.kubeconfig("controllers")),
@@ -20,6 +20,7 @@ def for_cluster(config: Config) -> None:
             settings={
                 "node_grace_seconds": config.node_monitor_grace_period,
                 "signing_key": (paths.pki / "ca.key").read_text(),
+                "server_url": f"https://{endpoint}" if endpoint else config.server_url,
             },
         )
     )

@@ -1,0 +1,126 @@
+"""Signs the public ConfigMap `kube-public/cluster-info` with each bootstrap token that has `usage-bootstrap-signing`.
+
+A host that joins with kubeadm reads it before it trusts the server, and checks the signature with its token. With the
+settings `root_ca` and `server_url`, the ConfigMap is created for the first such token, and its kubeconfig is kept
+current. Source: kubernetes `pkg/controller/bootstrap/bootstrapsigner.go`.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+from datetime import datetime
+from typing import Annotated, Final, NamedTuple
+
+from knarr.client.errors import ApiError, NotFound
+from knarr.codec import json_dumps, yaml_dump
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.objects import CONFIG_MAPS, SECRETS
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import ItsNamespace
+
+_NAMESPACE: Final = "kube-public"
+_NAME: Final = "cluster-info"
+_TOKEN_TYPE: Final = "bootstrap.kubernetes.io/token"
+_SIGNATURE: Final = "jws-kubeconfig-"
+_RETRY_SECONDS: Final = 5.0
+
+
+class Secret(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    type: Annotated[str | None, "type"]
+    id: Annotated[str | None, "data['token-id']"]
+    secret: Annotated[str | None, "data['token-secret']"]
+    signs: Annotated[str | None, "data['usage-bootstrap-signing']"]
+    expiration: Annotated[str | None, "data.expiration"]
+
+
+class ConfigMap(NamedTuple):
+    """A row cannot hold the signatures, whose keys vary, without holding the data of all ConfigMaps."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    kubeconfig: Annotated[str | None, "data.kubeconfig"]
+
+
+class Token(NamedTuple):
+    id: str
+    secret: str
+    seconds_left: float | None
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """key: /name of a Namespace."""
+    if key not in ("/kube-system", f"/{_NAMESPACE}"):
+        return Plan()
+    tokens = [token for row in views[Secret].with_field("type", _TOKEN_TYPE) if (token := _token(row, now))]
+    plan = Plan(requeue_after=min((token.seconds_left for token in tokens if token.seconds_left), default=None))
+    if not tokens and views[ConfigMap].get(_NAMESPACE, _NAME) is None:
+        return plan
+    (found,) = views.ask(Question(CONFIG_MAPS.path(_NAMESPACE, _NAME)))
+    if isinstance(found, ApiError) and not isinstance(found, NotFound):
+        return Plan(requeue_after=_RETRY_SECONDS, report=[f"{_NAME} cannot be read: {found}"])
+    current = {} if isinstance(found, ApiError) else found.get("data") or {}
+    kubeconfig = _kubeconfig(views) or current.get("kubeconfig")
+    if not kubeconfig:
+        return plan
+    data = {name: value for name, value in current.items() if not name.startswith(_SIGNATURE)}
+    data |= {"kubeconfig": kubeconfig} | {_SIGNATURE + token.id: _signature(kubeconfig, token) for token in tokens}
+    if isinstance(found, ApiError):
+        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": _NAME}, "data": data}
+        plan.writes += [Write("create", CONFIG_MAPS, _NAMESPACE, body=body)] if tokens else []
+    elif data != current:
+        plan.writes.append(Write("update", CONFIG_MAPS, _NAMESPACE, _NAME, {**found, "data": data}))
+    return plan
+
+
+def _token(row: Secret, now: datetime) -> Token | None:
+    """None unless the Secret is a valid token that may sign."""
+    try:
+        id, secret, signs, expiration = (
+            base64.b64decode(value or "").decode() for value in (row.id, row.secret, row.signs, row.expiration)
+        )
+        seconds_left = (datetime.fromisoformat(expiration) - now).total_seconds() if expiration else None
+    except (ValueError, TypeError):  # TypeError: a time without a zone
+        return None
+    is_named = (row.namespace, row.name) == ("kube-system", f"bootstrap-token-{id}") and len(id) == 6 and id.isalnum()
+    is_expired = seconds_left is not None and seconds_left <= 0
+    return Token(id, secret, seconds_left) if is_named and secret and signs == "true" and not is_expired else None
+
+
+def _kubeconfig(views: Views) -> str:
+    """Names the server and its CA, and has no credentials. Empty without the settings."""
+    ca, server = views.settings.get("root_ca"), views.settings.get("server_url")
+    if not ca or not server:
+        return ""
+    cluster = {"certificate-authority-data": base64.b64encode(ca.encode()).decode(), "server": server}
+    return yaml_dump({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]})
+
+
+def _signature(content: str, token: Token) -> str:
+    """A JWS without its content (RFC 7515, appendix F). kubeadm compares the text, including the header."""
+    header = _base64url(json_dumps({"alg": "HS256", "kid": token.id}))
+    signed = f"{header}.{_base64url(content.encode())}".encode()
+    return f"{header}..{_base64url(hmac.digest(token.secret.encode(), signed, 'sha256'))}"
+
+
+def _base64url(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+CONTROLLER = Controller(
+    name="bootstrap-signer",
+    account="bootstrap-signer",
+    watches=(
+        Watch(SECRETS, Secret, (ItsNamespace(),), indexes=("type",)),
+        Watch(CONFIG_MAPS, ConfigMap, (ItsNamespace(),)),
+    ),
+    writes=(Writes(CONFIG_MAPS, ("create", "update")),),
+    reconcile=reconcile,
+    workers=1,
+)

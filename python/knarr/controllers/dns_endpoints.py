@@ -1,0 +1,112 @@
+"""Gives the Service kube-dns an EndpointSlice for each master, for nodes that run kube-proxy.
+
+knarr's own nodes answer at the Service's address themselves, and ignore these endpoints. Each also answers at the
+network address of its pod range (knarr.network.dns), which other nodes reach like its pods.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from ipaddress import ip_network
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, SERVICES, split
+from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import Itself, NamedByField
+
+_NAMESPACE: Final = "kube-system"
+_SERVICE: Final = "kube-dns"
+_LABELS: Final = {"kubernetes.io/service-name": _SERVICE, "endpointslice.kubernetes.io/managed-by": "dns.knarr.dev"}
+_PORTS: Final = [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53, "protocol": "TCP"}]
+_NODE: Final = "knarr.dev/node"
+_RECHECK_SECONDS: Final = 60.0
+"""A change of the Service does not wake the masters' keys, because that would wake those of all nodes."""
+
+
+class Node(NamedTuple):
+    """listening: only knarr's agent sets it."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
+    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
+    pod_cidr: Annotated[str | None, "spec.podCIDR"]
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+
+
+class Service(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    selector: Annotated[dict[str, str] | None, "spec.selector"]
+
+
+class Slice(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    node: Annotated[str | None, f"metadata.annotations['{_NODE}']"]
+    endpoints: Annotated[list[dict[str, Any]] | None, "endpoints"]
+
+
+def reconcile(views: Views, key: str, now: datetime) -> Plan:
+    """key: /name of a Node. The garbage collector deletes the slice of a deleted Node."""
+    node = views[Node].get("", split(key)[1])
+    if node is None:
+        return Plan()
+    name = f"{_SERVICE}-{node.uid}"
+    found, service = views[Slice].get(_NAMESPACE, name), views[Service].get(_NAMESPACE, _SERVICE)
+    is_master = node.master is not None and node.listening is not None
+    plan = Plan(requeue_after=_RECHECK_SECONDS if is_master else None)
+    address = _network_address(node.pod_cidr)
+    # With a selector, the cluster runs its DNS server in pods.
+    if not is_master or not address or service is None or service.selector:
+        if found is not None:
+            plan.writes.append(Write("delete", ENDPOINT_SLICES, _NAMESPACE, name, uid=found.uid, missing_ok=True))
+        return plan
+    endpoints = [{"addresses": [address], "conditions": {"ready": node.ready == "True"}, "nodeName": node.name}]
+    if found is None:
+        owner = {"apiVersion": "v1", "kind": "Node", "name": node.name, "uid": node.uid}
+        body = {
+            "apiVersion": ENDPOINT_SLICES.api_version,
+            "kind": ENDPOINT_SLICES.kind,
+            "metadata": {
+                "name": name,
+                "labels": _LABELS,
+                "annotations": {_NODE: node.name},
+                "ownerReferences": [owner],
+            },
+            "addressType": "IPv4",
+            "endpoints": endpoints,
+            "ports": _PORTS,
+        }
+        plan.writes.append(Write("create", ENDPOINT_SLICES, _NAMESPACE, body=body, exists_ok=True))
+    elif found.endpoints != endpoints:
+        plan.writes.append(Write("patch", ENDPOINT_SLICES, _NAMESPACE, name, {"endpoints": endpoints}, uid=found.uid))
+    return plan
+
+
+def _network_address(cidr: str | None) -> str:
+    try:
+        network = ip_network(cidr or "", strict=False)
+    except ValueError:
+        return ""
+    return str(network.network_address) if network.version == 4 else ""
+
+
+CONTROLLER = Controller(
+    name="dns-endpoints",
+    account="dns-endpoints-controller",
+    watches=(
+        Watch(NODES, Node, (Itself(),)),
+        Watch(SERVICES, Service),
+        Watch(ENDPOINT_SLICES, Slice, (NamedByField(f"metadata.annotations['{_NODE}']"),)),
+    ),
+    writes=(Writes(ENDPOINT_SLICES, ("create", "delete", "patch")),),
+    reconcile=reconcile,
+)
