@@ -15,7 +15,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from knarr.agent.containerd import pause_archive
+from knarr.agent.daemons.containerd import pause_archive
 from knarr.kits.oci import add_file
 
 from bench.hosts import cluster_of
@@ -48,7 +48,7 @@ def shows_all_nodes(master: HostCluster) -> bool:
 def check_taken_over(master: HostCluster) -> None:
     eventually(functools.partial(shows_all_nodes, master), step=1)
     # Only metrics-server has this message.
-    assert 'nodemetrics.metrics.k8s.io "x" not found' in master.kubectl("get", "--raw", f"{NODES}/x").err
+    assert 'node "x" not found' in master.kubectl("get", "--raw", f"{NODES}/x").err
     print(kubectl(master, "top", "nodes"), flush=True)
     assert "metrics-server" in eventually(lambda: kubectl(master, "top", "pods", "-n", "kube-system"), step=1)
     assert "Forbidden" in master.kubectl("get", "--raw", NODES, "--as=nobody").err

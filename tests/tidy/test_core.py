@@ -20,6 +20,8 @@ IMPORTERS = {
     "agent/log_store/shipping_transports.py": "the responses of OTLP",
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
     "agent/server/dispatch.py": "the node's HTTPS server",
+    "apiserver/aggregation/aggregator.py": "the connections to aggregated API servers",
+    "apiserver/aggregation/monitor.py": "the documents that are read through them",
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/server.py": "the composition of the server",
     "client/follow.py": "views that the transport feeds",
