@@ -1,6 +1,6 @@
 #!/bin/sh
 # Runs CSI drivers of Kubernetes and cert-manager as pods, and kills the agent and the driver at each step. Needs root.
-# usage: sh tests/csi.sh [ARGUMENT OF PYTEST ...]      RUNTIME=docker: on Docker Engine
+# usage: sh tests/csi.sh [ARGUMENT OF PYTEST ...]
 # It runs twice: with private mounts, and with shared ones as under systemd. PROPAGATION=private or shared runs one.
 # The cluster has the default directories, but in a mount namespace of its own, so the host's are not touched.
 set -eu

@@ -16,7 +16,6 @@ from clusters import ROOT, eventually, logs, run
 from knarr import Client
 from knarr.client import ApiError
 
-from tests.cluster.agent.dockerd import shared
 from tests.cluster.hosts import HostCluster, hosts
 
 TEST = Path("/var/lib/csi-test")
@@ -48,10 +47,8 @@ def devices():
 
 @pytest.fixture(scope="module")
 def cluster(devices, images):
-    runtime = os.environ.get("RUNTIME", "cri")
-    flags = ("--docker", shared().endpoint) if runtime == "docker" else ()
     with hosts(1) as [(name, address)]:
-        made = HostCluster(Path("/var/lib/knarr"), address, 6443, runtime, flags, namespace=name)
+        made = HostCluster(Path("/var/lib/knarr"), address, 6443, "cri", namespace=name)
         stop = threading.Event()
         attacher = threading.Thread(target=attach, args=(made, stop))
         try:
