@@ -6,12 +6,14 @@ from __future__ import annotations
 import asyncio
 import base64
 import random
+import time
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
 from aiohttp import web
 from knarr.agent.log_store import shipping
+from knarr.agent.log_store.shipping_transports import retry_after_seconds
 from knarr.agent.log_store.sources import LogSource
 from knarr.kits.log_settings import LogEndpoint, LogSettings
 from polling import until
@@ -195,6 +197,44 @@ async def test_other_errors_are_retried_and_a_partial_success_is_counted(node, t
     assert requests == [("key", requests[0][1])] * 3
 
 
+async def test_a_partial_success_with_a_long_message_is_counted(node):
+    # partial_success {rejected_log_records: 1, error_message: 16,384 bytes}
+    response = b"\x0a\x86\x80\x01\x08\x01\x12\x80\x80\x01" + b"x" * 16384
+    node.write(WEB, numbered(0, 3))
+    async with otlp_receiver(lambda *_: web.Response(body=response)) as endpoint, node.shipping(forward(endpoint)):
+        await until(node.count)
+    assert (node.count(), node.count("rejected")) == (2, 1)
+
+
+async def test_a_retry_is_not_sent_before_the_time_that_the_receiver_names(node):
+    times = []
+
+    def respond(_request, _body):
+        times.append(time.monotonic())
+        return web.Response(status=429, headers={"Retry-After": "1"}) if len(times) == 1 else web.Response()
+
+    node.write(WEB, ["kept"])
+    async with otlp_receiver(respond) as endpoint, node.shipping(forward(endpoint)):
+        await until(node.count)
+    assert times[1] - times[0] >= 1
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [
+        ("7", 7),
+        ("9" * 5000, 300),
+        ("Thu, 01 Jan 1970 00:02:00 GMT", 20),
+        ("Thu Jan  1 00:02:00 1970", 20),
+        ("Thu, 01 Jan 1970 00:00:00 GMT", 0),
+        *((invalid, 0) for invalid in ("", "-1", "nan", "soon", "\u00b2")),
+    ],
+    ids=lambda value: str(value)[:30],
+)
+def test_retry_after_is_seconds_or_a_date_and_at_most_five_minutes(header, seconds):
+    assert retry_after_seconds(header, now=100) == seconds
+
+
 @pytest.mark.parametrize(
     ("response", "failure"),
     [
@@ -204,10 +244,12 @@ async def test_other_errors_are_retried_and_a_partial_success_is_counted(node, t
     ],
 )
 async def test_a_forward_batch_counts_as_sent_only_with_its_acknowledgement(node, response, failure):
+    ids = []
+
     async def serve(reader, writer):
         try:
             await reader.readuntil(b"chunk")
-            await reader.readexactly(25)
+            ids.append((await reader.readexactly(25))[1:])
             writer.write(response)
         finally:
             writer.close()
@@ -218,6 +260,7 @@ async def test_a_forward_batch_counts_as_sent_only_with_its_acknowledgement(node
         async with node.shipping(forward(endpoint)):
             assert failure in await until(node.failures)
     assert node.count() == 0 and not (node.directory / "positions").exists()
+    assert len(base64.b64decode(ids[0], validate=True)) == 16
 
 
 async def test_lines_that_retention_removes_before_they_are_sent_are_counted(tmp_path, collector):

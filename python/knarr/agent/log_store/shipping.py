@@ -7,6 +7,7 @@ the store is the only queue.
 from __future__ import annotations
 
 import asyncio
+import base64
 import logging
 import random
 import secrets
@@ -110,6 +111,8 @@ class Shipper:
                     await self._transport.close()
                     # The nodes of a cluster should not all return at the same moment.
                     failure, pause = str(error), backoff.next() * random.uniform(0.5, 1.0)
+                    if isinstance(error, DeliveryError):
+                        pause += error.retry_after_seconds
                 if unsaved and time.monotonic() >= save_at:
                     try:
                         saving = asyncio.ensure_future(asyncio.to_thread(self._save, export))
@@ -172,7 +175,7 @@ class Shipper:
         return rejected
 
     async def _send(self, export: LogExport, start: int, stop: int) -> int:
-        batch_id = secrets.token_hex(12)  # also valid base64, which the Forward protocol asks for
+        batch_id = base64.b64encode(secrets.token_bytes(16)).decode()  # as the Forward protocol asks
         return await self._transport.send(await asyncio.to_thread(export.encode, start, stop, batch_id), batch_id)
 
     def _report(self, failure: str) -> None:

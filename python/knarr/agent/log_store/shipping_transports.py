@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import io
+import time
 from collections.abc import Callable, Mapping
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import urlsplit
 
@@ -19,11 +22,18 @@ if TYPE_CHECKING:
 TIMEOUT_SECONDS = 30.0
 FORWARD_PORT: Final = 24224
 _RESPONSE_BYTES_MAX: Final = 4096
+_OTLP_RESPONSE_BYTES_MAX: Final = 1 << 20
+"""A partial success has a message of any length, and cannot be decoded without its end."""
 _BAD_CONTENT: Final = (400, 413, 422)
+_RETRY_AFTER_SECONDS_MAX: Final = 300.0
 
 
 class DeliveryError(Exception):
     """The batch may not have arrived. The text is shown in the Node's status, so it never quotes the receiver."""
+
+    def __init__(self, message: str, retry_after_seconds: float = 0.0) -> None:
+        super().__init__(message)
+        self.retry_after_seconds = retry_after_seconds
 
 
 class RejectedError(DeliveryError):
@@ -56,19 +66,33 @@ class OtlpTransport:
                 self._url, params=self._query(), data=io.BytesIO(body), headers=headers, allow_redirects=False
             ) as response:
                 content = b""
-                while len(content) < _RESPONSE_BYTES_MAX and (more := await response.content.read(_RESPONSE_BYTES_MAX)):
+                while len(content) < _OTLP_RESPONSE_BYTES_MAX and (more := await response.content.readany()):
                     content += more
         except (OSError, aiohttp.ClientError) as error:
             raise DeliveryError(describe_failure(error)) from None
         if 200 <= response.status < 300:
             return otlp_rejected_lines(content)
         failure = RejectedError if response.status in _BAD_CONTENT else DeliveryError
-        raise failure(f"it responded with HTTP status {response.status}")
+        wait_seconds = retry_after_seconds(response.headers.get("retry-after", ""), time.time())
+        raise failure(f"it responded with HTTP status {response.status}", wait_seconds)
 
     async def close(self) -> None:
         session, self._session = self._session, None
         if session is not None:
             await session.close()
+
+
+def retry_after_seconds(header: str, now: float) -> float:
+    """The wait that a Retry-After header asks for, in seconds or as a date. 0 if it is invalid."""
+    try:
+        if header.isdigit():
+            seconds = float(header)
+        else:
+            date = parsedate_to_datetime(header)
+            seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now
+    except (ValueError, OverflowError):
+        return 0.0
+    return min(max(seconds, 0.0), _RETRY_AFTER_SECONDS_MAX)
 
 
 class ForwardTransport:
@@ -106,7 +130,7 @@ async def _read_acknowledgement(reader: asyncio.StreamReader, batch_id: str) -> 
     while not response.endswith(batch_id.encode()):
         more = await reader.read(_RESPONSE_BYTES_MAX)
         response += more
-        if b"HELO" in response:
+        if b"HELO" in response[:8]:  # later, it could be a part of the ID
             raise DeliveryError("it asks for a shared key, which knarr does not support; use a client certificate")
         if not more:
             raise DeliveryError("it closed the connection without an acknowledgement")
