@@ -24,7 +24,7 @@ from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
-from knarr.client.documents import to_utf8
+from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
 
@@ -189,13 +189,13 @@ class ApiServer:
 
     def _scheduler(self, file: str | None) -> _core.Scheduler:
         try:
-            return _core.Scheduler(self.gateway, None if file is None else to_utf8(Path(file).read_bytes()))
+            return configured(
+                file, lambda text: _core.Scheduler(self.gateway, text), logging.getLogger(__name__).warning
+            )
         except OSError as error:
             raise OpenError(f"{file} cannot be read: {error.strerror}", "check --scheduler-config") from None
         except ValueError as error:
-            raise OpenError(
-                f"{file} cannot be used: {error}", "docs/scheduling.md lists the supported fields"
-            ) from None
+            raise OpenError(str(error), "docs/scheduling.md lists the supported fields") from None
 
     def reload_certificates(self, options: Options) -> None:
         """Use the current certificates in the files for clients, kubelets and aggregated servers. Raises OSError,

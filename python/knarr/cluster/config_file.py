@@ -1,9 +1,8 @@
 """Reads the configuration file: a YAML mapping whose keys are the names of flags. The flags `--logs-NAME` are the
 section `logs`; their keys may also be written `logs.NAME`.
 
-It works on PyYAML's syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
-value, as on the command line, so `node-name: 007` and `gpu: no` stay as written. PyYAML is loaded only if there is a
-file.
+It works on the syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
+value, as on the command line, so `node-name: 007` and `gpu: no` stay as written.
 """
 
 from __future__ import annotations
@@ -14,15 +13,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from knarr.client.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.cluster import log_config, settings
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import Setting
+from knarr.codec import YamlNode
 from knarr.kits.log_settings import OPTIONS, LogEndpoint
-
-if TYPE_CHECKING:
-    import yaml
 
 DEFAULT_PATH = "/etc/knarr/config.yaml"
 BYTES_MAX = 1 << 20
@@ -43,7 +41,6 @@ OTHER_NAMES = {
     "logs.retention": "logs-max-age",
 }
 BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
-YAML_TAG = "tag:yaml.org,2002:"
 SYNTAX_HINT = "write `key: value` with a plain space, indent with spaces, and quote values with special characters"
 
 
@@ -78,38 +75,34 @@ def read(path: str, only: Setting | None = None) -> ConfigFile:
 
 
 @contextmanager
-def locating(path: str, node: yaml.Node) -> Iterator[None]:
+def locating(path: str, node: YamlNode) -> Iterator[None]:
     try:
         yield
     except Refusal as error:
-        raise Refusal(f"{path}, line {node.start_mark.line + 1}: {error.message}", error.hint) from None
+        raise Refusal(f"{path}, line {node.line}: {error.message}", error.hint) from None
 
 
-def section_entries(node: yaml.Node) -> list[tuple[yaml.Node, yaml.Node]]:
-    import yaml
-
+def section_entries(node: YamlNode) -> list[tuple[YamlNode, YamlNode]]:
     if is_null(node):
         return []
-    if not isinstance(node, yaml.MappingNode):
+    if node.kind != "mapping":
         raise Refusal(f"{SECTION} must be a mapping", "indent its keys below it, such as `max-age: 7d`")
-    return list(node.value)
+    return node.entries
 
 
-def add(found: ConfigFile, prefix: str, key_node: yaml.Node, node: yaml.Node) -> None:
-    import yaml
-
+def add(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> None:
     directory = os.path.dirname(found.path)
     with locating(found.path, key_node):
         key = prefix + scalar("a key", key_node)
         setting = setting_of(key)
         if setting.field in found.lines:
             raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
-        found.lines[setting.field] = key_node.start_mark.line + 1
+        found.lines[setting.field] = key_node.line
         if setting.type != "endpoints":
             found.values[setting.field] = value_of(setting, node, directory)
             return
     endpoints = []
-    for item in node.value if isinstance(node, yaml.SequenceNode) else [node]:
+    for item in node.items if node.kind == "sequence" else [node]:
         with locating(found.path, item):
             if not is_null(item):
                 endpoints.append(endpoint_of(setting, item, directory))
@@ -126,9 +119,7 @@ def data_dir(path: str | None) -> str | None:
     return None if path is None else read(path, only=settings.DATA_DIR).values.get("data_dir")
 
 
-def entries(path: str) -> list[tuple[yaml.Node, yaml.Node]]:
-    import yaml
-
+def entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
     if path.startswith(("/dev/stdin", "/dev/fd/", "/proc/self/")) or Path(path).is_fifo():
         raise Refusal(f"{path} could not be read again at the next start", "name a regular file with --config")
     try:
@@ -139,24 +130,19 @@ def entries(path: str) -> list[tuple[yaml.Node, yaml.Node]]:
     if len(content) > BYTES_MAX:
         raise Refusal(f"{path} is larger than {BYTES_MAX >> 20} MiB", "name a configuration file with --config")
     try:
-        documents = [each for each in yaml.compose_all(content, yaml.SafeLoader) if not is_null(each)]
-    except yaml.MarkedYAMLError as cause:
-        # The scanner notices a missing colon or quote only further down; its context is where the mistake is.
-        mark = (isinstance(cause, yaml.scanner.ScannerError) and cause.context_mark) or cause.problem_mark
-        raise Refusal(f"{path}, line {mark.line + 1 if mark else 1}: {cause.problem}", SYNTAX_HINT) from None
-    except yaml.reader.ReaderError as cause:
-        line = content.count(b"\n", 0, cause.position) + 1
-        raise Refusal(f"{path}, line {line}: this is not UTF-8 text", "save the file as UTF-8") from None
-    except RecursionError:
-        raise Refusal(f"{path} is nested too deeply", SYNTAX_HINT) from None
+        documents = syntax_trees(content)
+    except FileError as error:
+        raise Refusal(
+            f"{path}, {error}", "save the file as UTF-8" if "UTF-8" in error.problem else SYNTAX_HINT
+        ) from None
     if not documents:
         return []
-    where = f"{path}, line {documents[-1].start_mark.line + 1}"
+    where = f"{path}, line {documents[-1].line}"
     if len(documents) > 1:
         raise Refusal(f"{where}: another YAML document begins", "remove the `---` before it")
-    if not isinstance(documents[0], yaml.MappingNode):
+    if documents[0].kind != "mapping":
         raise Refusal(f"{where}: expected `key: value`", SYNTAX_HINT)
-    return list(documents[0].value)
+    return documents[0].entries
 
 
 def setting_of(key: str) -> Setting:
@@ -177,11 +163,11 @@ def nearest(key: str, cutoff: float = 0.7) -> str | None:
     return OTHER_NAMES.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
 
 
-def value_of(setting: Setting, node: yaml.Node, directory: str) -> Any:
+def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
     """The value that the flag would have. directory: what relative paths start from."""
     if setting.type == "list":
         return tuple(items_of(setting, node))
-    if setting.type == "endpoint" and node.value and not is_null(node):
+    if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):
         return endpoint_of(setting, node, directory)
     key = spelling(setting.key)
     text = scalar(key, node)
@@ -198,17 +184,15 @@ def value_of(setting: Setting, node: yaml.Node, directory: str) -> Any:
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if setting.type == "path" else text
 
 
-def endpoint_of(setting: Setting, node: yaml.Node, directory: str) -> str:
+def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:
     """A receiver of logs, which is text as on the command line, or a mapping of `url` and options."""
-    import yaml
-
     key = spelling(setting.key)
     try:
-        if not isinstance(node, yaml.MappingNode):
+        if node.kind != "mapping":
             text = scalar(key, node)
             return text if text == log_config.NONE else str(LogEndpoint.parse(text, directory))
         options = {}
-        for name_node, value in node.value:
+        for name_node, value in node.entries:
             name = scalar(f"a key of {key}", name_node)
             if name in options:
                 raise ValueError(f"{name} is given twice")
@@ -221,17 +205,15 @@ def endpoint_of(setting: Setting, node: yaml.Node, directory: str) -> str:
         raise Refusal(f"{key}: {cause}", log_config.HINTS[setting.key]) from None
 
 
-def items_of(setting: Setting, node: yaml.Node) -> list[str]:
-    import yaml
-
+def items_of(setting: Setting, node: YamlNode) -> list[str]:
     what = f"an item of {setting.key}"
-    if not isinstance(node, yaml.MappingNode):
-        nodes = node.value if isinstance(node, yaml.SequenceNode) else [node]
+    if node.kind != "mapping":
+        nodes = node.items if node.kind == "sequence" else [node]
         return [item for each in nodes if not is_null(each) for item in settings.split_items(scalar(what, each))]
     if not setting.separator:
         raise Refusal(f"{setting.key} must be a list, not a mapping", f"write each item as `- {setting.metavar}`")
     items = {}
-    for name_node, value in node.value:
+    for name_node, value in node.entries:
         name = scalar(what, name_node)
         if name in items:
             raise Refusal(f"{setting.key} names {name} twice", "remove one of them")
@@ -239,13 +221,9 @@ def items_of(setting: Setting, node: yaml.Node) -> list[str]:
     return list(items.values())
 
 
-def scalar(what: str, node: yaml.Node) -> str:
-    if not isinstance(node.value, str):
+def scalar(what: str, node: YamlNode) -> str:
+    if node.kind != "scalar":
         raise Refusal(f"{what} must be a single value, not a list or mapping", SYNTAX_HINT)
-    if not node.tag.startswith(YAML_TAG):
+    if node.tag and node.tag != "!" and not node.tag.startswith(YAML_TAG):
         raise Refusal(f"{what} has the unsupported tag {node.tag}", "write the value itself")
-    return node.value.strip()
-
-
-def is_null(node: yaml.Node) -> bool:
-    return bool(node.tag == f"{YAML_TAG}null")
+    return node.text.strip()

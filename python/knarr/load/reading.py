@@ -1,51 +1,31 @@
-"""Reads YAML with PyYAML, but like Kubernetes: `2026-01-01` and `1:30` are strings, and duplicate keys are errors.
-
-The core's reader would change existing scenarios: it reads `y` and `n` as booleans.
-"""
+"""Reads the YAML of a scenario. Unlike in a manifest, `y`, `n`, `1e3`, `0o7` and `08` are strings, and duplicate keys
+are errors."""
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final
 
-import yaml
+from knarr.client.own_files import Builder, FileError, is_null, syntax_trees
+from knarr.codec import YamlNode
 
-_TAG: Final = "tag:yaml.org,2002:"
-
-
-class Loader(yaml.SafeLoader):
-    def scan_to_next_token(self) -> None:
-        """A tab may separate tokens, though it may not indent."""
-        super().scan_to_next_token()
-        while self.peek() == "\t" and (self.flow_level or not self.allow_simple_key):
-            self.forward()
-            super().scan_to_next_token()
-
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Any, Any]:
-        seen: set[Any] = set()
-        for key, _ in node.value:
-            if not isinstance(key, yaml.ScalarNode):
-                problem = "a key must be a text: put a value that begins with `{` in quotes"
-                raise yaml.constructor.ConstructorError(None, None, problem, key.start_mark)
-            if key.tag != f"{_TAG}merge" and key.value in seen:
-                raise yaml.constructor.ConstructorError(
-                    None, None, f"the key {key.value!r} occurs twice", key.start_mark
-                )
-            seen.add(key.value)
-        return super().construct_mapping(node, deep)
+# The types of YAML 1.1, without numbers in base 60.
+_BOOLEAN: Final = "yes|Yes|YES|no|No|NO|true|True|TRUE|false|False|FALSE|on|On|ON|off|Off|OFF"
+_INTEGER: Final = r"[-+]?(0b[01_]+|0[0-7_]*|[1-9][0-9_]*|0x[0-9a-fA-F_]+)"
+_FLOAT: Final = r"([-+]?[0-9][0-9_]*\.[0-9_]*|\.[0-9][0-9_]*)([eE][-+][0-9]+)?"
 
 
-def _text(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> Any:
-    return loader.construct_scalar(node)
+def read(text: bytes) -> list[Any]:
+    """The documents that are not empty. Raises FileError."""
+    builder = Builder(_scalar, _reject_duplicate, last_merge_wins=True)
+    return [builder.build(root) for root in syntax_trees(text)]
 
 
-def _integer(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> Any:
-    return node.value if ":" in node.value else loader.construct_yaml_int(node)
+def _scalar(node: YamlNode) -> Any:
+    if node.tag is not None or is_null(node) or re.fullmatch(f"{_BOOLEAN}|{_INTEGER}", node.text):
+        return node.value()
+    return float(node.text.replace("_", "")) if node.plain and re.fullmatch(_FLOAT, node.text) else node.text
 
 
-def _number(loader: yaml.SafeLoader, node: yaml.ScalarNode) -> Any:
-    return node.value if ":" in node.value else loader.construct_yaml_float(node)
-
-
-Loader.add_constructor(f"{_TAG}timestamp", _text)
-Loader.add_constructor(f"{_TAG}int", _integer)
-Loader.add_constructor(f"{_TAG}float", _number)
+def _reject_duplicate(key: str, line: int) -> None:
+    raise FileError(line, f"the key {key!r} occurs twice")

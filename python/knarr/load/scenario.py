@@ -11,18 +11,17 @@ import dataclasses
 import inspect
 import re
 import runpy
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-import yaml
-
 from knarr.client.kubeconfig import nearest
+from knarr.client.own_files import Fields, FileError
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
-from knarr.load.reading import Loader
+from knarr.load.reading import read
 from knarr.values import duration_seconds
 
 if TYPE_CHECKING:
@@ -192,19 +191,41 @@ def find(word: str, given: Mapping[str, float | int]) -> Scenario:
 def parse(text: bytes, name: str, given: Mapping[str, float | int]) -> Scenario:
     """name: used in messages."""
     try:
-        documents = [document for document in yaml.load_all(text, Loader) if document is not None]
-    except yaml.YAMLError as error:
-        mark, problem = getattr(error, "problem_mark", None), getattr(error, "problem", None)
-        raise Refusal(f"{name}, line {mark.line + 1 if mark else 1}: {problem or error}", _MANUAL) from None
+        documents = read(text)
+    except FileError as error:
+        raise Refusal(f"{name}, {error}", _MANUAL) from None
     if len(documents) != 1 or not isinstance(documents[0], dict):
         raise Refusal(f"{name} is not a scenario", f"a scenario is a mapping with 'steps'; {_MANUAL}")
-    top, reader = _top(documents[0], name, given)
-    if not top.get("steps"):
-        raise Refusal(f"{name} has no steps", _MANUAL)
-    steps = tuple(reader.step(each, f"{name}, step {number}") for number, each in enumerate(top.pop("steps"), 1))
+    try:
+        top, reader = _top(documents[0], name, given)
+        if not top.get("steps"):
+            raise Refusal(f"{name} has no steps", _MANUAL)
+        with _at(documents[0], "steps"):
+            steps = tuple(
+                reader.step(each, f"{name}, step {number}") for number, each in enumerate(top.pop("steps"), 1)
+            )
+    except _LocatedRefusal as error:
+        raise Refusal(f"{name}, line {error.line}{error.message.removeprefix(name)}", error.hint) from None
     for flag in sorted(given.keys() & _DEFAULTS.keys() - reader.used):
         raise Refusal(f"--{flag} has no effect on {name}: every step sets its own {flag}", f"omit --{flag}")
     return Scenario(name, reader, steps, **top)
+
+
+class _LocatedRefusal(Refusal):
+    def __init__(self, refusal: Refusal, line: int) -> None:
+        super().__init__(refusal.message, refusal.hint)
+        self.line = line
+
+
+@contextmanager
+def _at(fields: Mapping[str, Any], key: str) -> Iterator[None]:
+    """Gives a Refusal the line of this key, if the fields are from a file and it has no line yet."""
+    try:
+        yield
+    except Refusal as refusal:
+        if isinstance(fields, Fields) and not isinstance(refusal, _LocatedRefusal):
+            raise _LocatedRefusal(refusal, fields.lines[key]) from None
+        raise
 
 
 def _top(fields: Mapping[str, Any], name: str, given: Mapping[str, float | int]) -> tuple[dict[str, Any], Reader]:
@@ -241,8 +262,16 @@ class Reader:
         if not isinstance(given, dict) or len(given) != 1:
             raise Refusal(f"{where} is not a mapping with one key, the step's name", _MANUAL)
         [(word, fields)] = given.items()
+        with _at(given, word):
+            return self._step(word, fields, where)
+
+    def _step(self, word: str, fields: Any, where: str) -> Step:
         if word == Together.word:
-            if not isinstance(fields, list) or not fields or any(Together.word in each for each in fields):
+            if (
+                not isinstance(fields, list)
+                or not fields
+                or any(isinstance(each, dict) and word in each for each in fields)
+            ):
                 raise Refusal(f"{where} (together) is not a list of steps", _MANUAL)
             return Together(tuple(self.step(each, f"{where}.{number}") for number, each in enumerate(fields, 1)))
         if word not in _STEPS:
@@ -286,14 +315,15 @@ def _checked(given: Any, known: Any, where: str) -> dict[str, Any]:
         raise Refusal(f"{where} is not a mapping of fields", _MANUAL)
     found = {}
     for name, value in given.items():
-        if name not in known:
-            raise Refusal(
-                f"{where} has no field {name!r}{nearest(str(name), known)}", f"it knows {', '.join(sorted(known))}"
-            )
-        wanted, accepts = _FIELDS[name]
-        value = _number(name, value) if isinstance(value, str) else value
-        if not accepts(value):
-            raise Refusal(f"{where}: {name!r} is {wanted}, not {value!r:.60}", _MANUAL)
+        with _at(given, name):
+            if name not in known:
+                raise Refusal(
+                    f"{where} has no field {name!r}{nearest(str(name), known)}", f"it knows {', '.join(sorted(known))}"
+                )
+            wanted, accepts = _FIELDS[name]
+            value = _number(name, value) if isinstance(value, str) else value
+            if not accepts(value):
+                raise Refusal(f"{where}: {name!r} is {wanted}, not {value!r:.60}", _MANUAL)
         found[name] = value
     return found
 

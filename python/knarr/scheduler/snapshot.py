@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
+import warnings
 from array import array
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
-from pathlib import Path
 from typing import Any, Final
 
 from knarr._core import Decoder
@@ -14,8 +14,8 @@ from knarr._core import Snapshot as Core
 from knarr.api._names import complete
 from knarr.api.core.v1 import node as node_kind
 from knarr.api.core.v1 import pod as pod_kind
-from knarr.client.documents import to_utf8
 from knarr.client.errors import Forbidden
+from knarr.client.scheduler_file import configured
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Caller, Given, Plugin
 from knarr.scheduler.workloads import Priorities, expand, is_workload
@@ -46,11 +46,10 @@ class Snapshot:
         configuration: str | os.PathLike[str] | None = None,
         plugins: Sequence[Plugin] = (),
     ) -> None:
-        text = None if configuration is None else to_utf8(Path(configuration).read_bytes())
         try:
-            self._core = Core(_decoder(), seed, text)
+            self._core = configured(configuration, lambda text: Core(_decoder(), seed, text), warnings.warn)
         except ValueError as error:
-            raise InputError(f"{configuration}: {error}") from None
+            raise InputError(str(error)) from None
         self._callers = [Caller(plugin) for plugin in plugins]
         self._pods: dict[tuple[str, str], Any] = {}  # for plugins; empty without them
         self._nodes: dict[str, Any] = {}

@@ -45,7 +45,7 @@ def test_containerd_gets_a_file_for_each_registry(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "mistake"),
     [
-        ("x: [", "cannot be read"),
+        ("x: [", r"registries.yaml, line \d: "),
         ("[x]", "must map the names of registries"),
         ("x: 5", "x: has no fields"),
         ("x: {user: a}", "x: unknown field user"),

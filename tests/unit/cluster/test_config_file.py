@@ -103,7 +103,7 @@ def test_relative_paths_start_at_the_file(machine: Machine) -> None:
         ("\tmax-pods: 5", "indent with spaces"),
         ("node-name: !env name", "unsupported tag"),
         ("labels: {a: b, a: c}", "names a twice"),
-        ("labels: &a [*a]", "must be a single value"),
+        ("labels: &a [*a]", "contains itself"),
         ("taints: {a: b}", "must be a list"),
         ("control-plane-only: maybe", "true or false"),
         ("pod-routing: wireguard", "auto, vxlan"),

@@ -40,28 +40,36 @@ def test_flags_win_over_the_scenario_and_not_over_a_step() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("steps: [{craete: {}}]", "x, step 1: there is no step 'craete'; did you mean 'create'?"),
-        ("steps: [{create: {count: 1}}]", "x, step 1 (create) has no field 'object'"),
-        (f"steps: [{{create: {{{MAP}, cuont: 1}}}}]", "x, step 1 (create) has no field 'cuont'; did you mean 'count'?"),
+        ("steps: [{craete: {}}]", "x, line 1, step 1: there is no step 'craete'; did you mean 'create'?"),
+        ("steps: [{create: {count: 1}}]", "x, line 1, step 1 (create) has no field 'object'"),
+        (
+            f"steps: [{{create: {{{MAP}, cuont: 1}}}}]",
+            "x, line 1, step 1 (create) has no field 'cuont'; did you mean 'count'?",
+        ),
         (
             f"steps: [{{create: {{{MAP}, count: 0}}}}]",
-            "x, step 1 (create): 'count' is a whole number, at least 1, not 0",
+            "x, line 1, step 1 (create): 'count' is a whole number, at least 1, not 0",
         ),
-        ("steps: [{delete: {of: a}}]", "x, step 1 (delete): no earlier step creates 'a'"),
-        (f"steps: [{{create: {{{MAP}}}}}, {{rollout: {{of: a}}}}]", "x, step 2 (rollout): a ConfigMap cannot do that"),
-        ("steps: [{kill: {role: server}}]", "x, step 1 (kill) has no field 'role'"),
-        ("steps: [{together: {}}]", "x, step 1 (together) is not a list of steps"),
+        ("steps: [{delete: {of: a}}]", "x, line 1, step 1 (delete): no earlier step creates 'a'"),
+        (
+            f"steps: [{{create: {{{MAP}}}}}, {{rollout: {{of: a}}}}]",
+            "x, line 1, step 2 (rollout): a ConfigMap cannot do that",
+        ),
+        ("steps: [{kill: {role: server}}]", "x, line 1, step 1 (kill) has no field 'role'"),
+        ("steps: [{together: {}}]", "x, line 1, step 1 (together) is not a list of steps"),
         (
             "steps: [{together: [{fail: {nodes: 1.5}}]}]",
-            "x, step 1.1 (fail): 'nodes' is a whole number, at least 0, not 1.5",
+            "x, line 1, step 1.1 (fail): 'nodes' is a whole number, at least 0, not 1.5",
         ),
         (
             "steps: [{pause: {}}]\nnamespace: {labels: {}, uid: x}",
-            "x: 'namespace' is a name in lower case, of at most 42 "
+            "x, line 2: 'namespace' is a name in lower case, of at most 42 "
             "characters, or metadata with name, labels, annotations, not {'labels': {}, 'uid': 'x'}",
         ),
         ("steps: []\nsteps: []", "x, line 2: the key 'steps' occurs twice"),
         ("steps: {{ x }}", "x, line 1: a key must be a text: put a value that begins with `{` in quotes"),
+        ("steps:\n- pause: {}\n- list:\n    kind: [a]", "x, line 4, step 2 (list): 'kind' is a text, not ['a']"),
+        ("steps:\n- together: [1]", "x, line 2, step 1.1 is not a mapping with one key, the step's name"),
         ("steps: []", "x has no steps"),
         ("- a", "x is not a scenario"),
     ],
@@ -85,7 +93,7 @@ def test_texts_are_what_kubernetes_makes_of_them() -> None:
     text = f"steps: [{{create: {{object: {{apiVersion: v1, kind: ConfigMap, metadata: {{name: a}}, data: {data}}}}}}}]"
     [step] = parse(text.encode(), "x", {}).steps
     assert isinstance(step, Create)
-    assert step.object["data"] == {"date": "2026-01-01", "time": "1:30", "number": 8, "share": 1.5, True: "y"}
+    assert step.object["data"] == {"date": "2026-01-01", "time": "1:30", "number": 8, "share": 1.5, "true": "y"}
 
 
 def test_a_scenario_may_be_written_like_a_manifest() -> None:

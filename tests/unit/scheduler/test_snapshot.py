@@ -214,7 +214,7 @@ def test_a_snapshot_is_read_from_a_file_or_a_cluster(tmp_path: Path) -> None:
     with pytest.raises(InputError, match="apiVersion is missing"):
         Snapshot([{"metadata": {"name": "a"}}])
     (tmp_path / "wrong.yaml").write_text("apiVersion: kubescheduler.config.k8s.io/v1\nkind: X\n")
-    with pytest.raises(InputError, match=r"wrong.yaml: kind: Invalid value"):
+    with pytest.raises(InputError, match=r"wrong.yaml, line 2: kind: Invalid value"):
         Snapshot(configuration=tmp_path / "wrong.yaml")
     with Cluster() as c:
         names = c.add_nodes(2)

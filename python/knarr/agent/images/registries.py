@@ -18,15 +18,16 @@ import base64
 import contextlib
 import json
 import logging
+import os
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.client.documents import to_utf8
+from knarr.client.own_files import Builder, Fields, FileError, syntax_trees
 from knarr.kits.paths import write_atomic
 
 from ..config import AgentConfig
@@ -58,50 +59,61 @@ class Registry:
 
 def read(path: Path) -> dict[str, Registry]:
     """The registries by name; none if there is no file. Raises AgentError with the first mistake."""
-    from knarr.codec import yaml_parse_all
-
     if not path.exists():
         return {}
     hint = "docs/images.md describes it"
+    doubts: list[FileError] = []  # released versions accept these, so they must not stop a node
     try:
-        documents = yaml_parse_all(to_utf8(path.read_bytes()))
-    except (OSError, ValueError) as error:
+        found = _registries(path.read_bytes(), lambda line, problem: doubts.append(FileError(line, problem)))
+    except OSError as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
-    found: dict[str, Registry] = {}
-    document, duplicates = documents[0] if documents else (None, ())
-    if not isinstance(document := document or {}, Mapping):
-        raise AgentError(f"{path} must map the names of registries to their settings", hint)
-    # Released versions accept these, so they must not stop a node.
-    doubts = [f"{name} occurs twice, and only the last one counts" for name in duplicates]
-    if any(later for later, _ in documents[1:]):
-        doubts.append("only the first YAML document counts")
-    for name, fields in document.items():
-        if wrong := _mistake(fields):
-            raise AgentError(f"{path}: {name}: {wrong}", hint)
-        if "://" in name:
-            doubts.append(f"{name} matches no registry; write the host without a scheme")
-        if fields.get("password") and not fields.get("username"):
-            doubts.append(f"{name}: a password needs a username")
-        found[name] = Registry(**{**fields, "mirrors": tuple(fields.get("mirrors", ()))})
+    except FileError as error:
+        raise AgentError(f"{path}, {error}", hint) from None
     for doubt in doubts:
         log.warning("a part of a file has no effect: path=%s reason=%s", path, doubt)
     return found
 
 
-def _mistake(fields: Any) -> str:
-    if not isinstance(fields, Mapping):
-        return "has no fields"
-    for name, value in fields.items():
-        if name not in FIELDS:
-            return f"unknown field {name}"
-        if not isinstance(value, FIELDS[name]):
-            return f"{name} has the wrong type: {'write a list' if FIELDS[name] is list else 'put the text in quotes'}"
-    for mirror in fields.get("mirrors", ()):
-        if urlsplit(str(mirror)).scheme not in ("http", "https"):
+def _registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Registry]:
+    roots = syntax_trees(data)
+    builder = Builder(on_duplicate=lambda key, line: warn(line, f"{key} occurs twice, and only the last one counts"))
+    document = (builder.build(roots[0]) if roots else None) or Fields()
+    if not isinstance(document, Fields):
+        raise FileError(roots[0].line, "the file must map the names of registries to their settings")
+    if len(roots) > 1:
+        warn(roots[1].line, "only the first YAML document counts")
+    for name, fields in document.items():
+        line = document.lines[name]
+        if not isinstance(fields, Fields):
+            raise FileError(line, f"{name}: has no fields")
+        for field, value in fields.items():
+            if wrong := _mistake(field, value):
+                raise FileError(fields.lines[field], f"{name}: {wrong}")
+        if "://" in name:
+            warn(line, f"{name} matches no registry; write the host without a scheme")
+        if fields.get("password") and not fields.get("username"):
+            warn(line, f"{name}: a password needs a username")
+    return {name: Registry(**{**each, "mirrors": tuple(each.get("mirrors", ()))}) for name, each in document.items()}
+
+
+def _mistake(field: str, value: Any) -> str:
+    if field not in FIELDS:
+        return f"unknown field {field}"
+    if not isinstance(value, FIELDS[field]):
+        return f"{field} has the wrong type: {'write a list' if FIELDS[field] is list else 'put the text in quotes'}"
+    for mirror in value if field == "mirrors" else ():
+        if _scheme(str(mirror)) not in ("http", "https"):
             return f"mirror {mirror} is not a URL such as https://HOST:PORT"
-    if fields.get("ca") and not Path(fields["ca"]).is_file():
-        return f"ca: there is no file {fields['ca']}"
+    if field == "ca" and value and not os.path.isfile(value):
+        return f"ca: there is no file {value}"
     return ""
+
+
+def _scheme(url: str) -> str:
+    try:
+        return urlsplit(url).scheme
+    except ValueError:  # such as `https://[::1`
+        return ""
 
 
 def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:

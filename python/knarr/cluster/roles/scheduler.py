@@ -6,12 +6,11 @@ import asyncio
 import signal
 import socket
 import uuid
-from pathlib import Path
 
 from knarr._core import RemoteScheduler
-from knarr.client.documents import to_utf8
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, connect
+from knarr.client.scheduler_file import configured
 from knarr.cluster import notify
 from knarr.cluster.refusal import Refusal
 from knarr.controllers.runtime.lease import Election, LostLease, lead
@@ -20,21 +19,20 @@ from knarr.controllers.runtime.lease import Election, LostLease, lead
 def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
     """Run until SIGTERM. kubeconfig None: like kubectl, and in a pod its ServiceAccount. lease: of all schedulers with
     this name only one places pods."""
-    text = None if configuration is None else to_utf8(Path(configuration).read_bytes())
     try:
-        asyncio.run(_serve(kubeconfig, text, lease))
+        asyncio.run(_serve(kubeconfig, configuration, lease))
     except ConfigError as error:
         raise Refusal(str(error), "name another file with --kubeconfig") from None
     except ValueError as error:
-        raise Refusal(f"{configuration}: {error}", "correct the file; docs/scheduling.md has an example") from None
+        raise Refusal(str(error), "correct the file; docs/scheduling.md has an example") from None
     except LostLease as error:
         raise Refusal(f"the Lease {error}", "start it again to wait for the Lease") from None
 
 
-async def _serve(kubeconfig: str | None, configuration: bytes | None, lease: str) -> None:
+async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
     """Raises ValueError for a wrong configuration."""
     client = HttpClient(connect(kubeconfig), user_agent="knarr-scheduler")
-    scheduler = RemoteScheduler(client.transport, configuration)
+    scheduler = configured(configuration, lambda text: RemoteScheduler(client.transport, text))
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
