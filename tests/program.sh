@@ -11,6 +11,8 @@
 #       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
 #   csi-mock, csi-lib, csi-node-driver-registrar
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
+#   helm, traefik, argocd, redis-server
+#       the programs of tests/clients.sh; only from conda-forge
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/.."
@@ -41,6 +43,9 @@ fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/
 csi-mock) go_package=. ;;
 csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
 csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
+helm) conda_package=kubernetes-helm ;;
+argocd) conda_package=argocd-cli ;;
+traefik | redis-server) conda_package=$name ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
 
@@ -52,6 +57,10 @@ victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 csi-lib) project=$name version=${2:-0.12.0} ;;
 csi-node-driver-registrar) project=$name version=${2:-1.3.1-0.20261123145223-94d9281501c9} ;;
+helm) project=$name version=${2:-4.2.0} ;;
+argocd) project=$name version=${2:-3.4.3} ;;
+traefik) project=$name version=${2:-3.7.1} ;;
+redis-server) project=$name version=${2:-8.8.0} ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
 esac
 conda_version=$version
@@ -78,6 +87,7 @@ require_kubernetes() {
 }
 
 from_go_module() {
+    [ -n "${go_package:-}" ] || fail "cannot install $name from conda-forge" "install micromamba, or see $directory/conda.log"
     say "building $name $version from its Go module"
     go=$(sh tests/go.sh)
     mkdir -p "$directory/go/$name"

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import tempfile
 import time
@@ -72,7 +73,7 @@ def main() -> None:
         assert (ready(cluster), images(cluster)) == (2, {"shop:1"})
         assert {"shop-pre-upgrade", "shop-post-upgrade", "shop-pre-rollback", "shop-post-rollback"} <= hooks(cluster)
         told = helm("upgrade", NAME, chart, "--set=nodeSelector.no=where", "--atomic", "--timeout=5s", fails=True)
-        assert "rolled back due to atomic being set" in told, told
+        assert re.search("rolled back due to (atomic|rollback-on-failure) being set", told), told  # Helm 3, 4
         assert (ready(cluster), helm.statuses()) == (
             2,
             ["superseded", "superseded", "superseded", "failed", "deployed"],
