@@ -16,8 +16,8 @@ from knarr.declare.json import Node, Nodes, node
 
 
 def at(path: str, *rules: Node, report: str | None = None) -> Node:
-    """Apply rules to children: `spec.ports[*].name` (each item), `data{*}` (each value), `data{key}` (each key).
-    `report`: the name of the last field in errors.
+    """Apply rules to children: `spec.ports[*].name` (each item), `data{*}` (each value), `data{key}` (each key),
+    `labels[example.com/a]` (the value of one key). `report`: the name of the last field in errors.
     """
     return node("rule", "at", path=path, rules=list(rules), report=report)
 
@@ -47,6 +47,16 @@ def one_of(*values: str, optional: bool = False, required: bool = False, invalid
     unless `optional` or `required`.
     """
     return node("rule", "enum", values=list(values), optional=optional, required=required, invalid=invalid)
+
+
+def one_of_pointer(*values: str) -> Node:
+    """As `one_of`, for a field that may be absent but not ""."""
+    return when(is_set(pointer=True), one_of(*values))
+
+
+def text_pointer(format_: str) -> Node:
+    """As `text`, for a field that may be absent but not ""."""
+    return when(is_set(pointer=True), text(format_, empty=True))
 
 
 def between(low: int | None = None, high: int | None = None, *, zero: bool = False, detail: str | None = None) -> Node:
@@ -169,6 +179,12 @@ def each_new(*rules: Node) -> Node:
 def altered(*steps: Node, rules: Nodes) -> Node:
     """Apply rules to this value after these steps have changed it. Only at the root of a type's rules."""
     return node("rule", "altered", steps=list(steps), rules=list(rules))
+
+
+def ratchet(*rules: Node) -> Node:
+    """Apply rules, but on an update drop the errors that the stored value has too. Only at the root of a kind's or a
+    type's rules."""
+    return node("rule", "ratchet", rules=list(rules))
 
 
 def native(rule: str, **arguments: Any) -> Node:

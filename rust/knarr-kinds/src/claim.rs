@@ -1,23 +1,33 @@
-//! PersistentVolumeClaimSpec: access modes and requested size.
+//! A claim's access modes, requested size and status.
 
 use std::collections::BTreeSet;
 
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
-use knarr_schema::{FieldError, Natives};
+use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Quantity, Value};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("accessModes", Rule::Plain(access_modes)),
         ("claimedStorage", Rule::Plain(storage)),
+        ("claimStatus", Rule::Plain(status)),
+        ("claimWarnings", Rule::Plain(|scope, lines| warn_about_fractions(scope.value, scope.path, lines))),
         ("claimTemplateWarnings", Rule::Plain(template_warnings)),
     ],
     ..Natives::NONE
 };
 
 const MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
+
+const RESIZE_STATES: [&str; 5] = [
+    "ControllerResizeInProgress",
+    "ControllerResizeInfeasible",
+    "NodeResizeInProgress",
+    "NodeResizeInfeasible",
+    "NodeResizePending",
+];
 
 /// Applied to the list of modes; errors name the list.
 fn access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -53,12 +63,52 @@ fn asked(spec: &Value, list: &str) -> Option<Quantity> {
 fn template_warnings(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let written = scope.path.field("Spec");
     let spec: &Path<'_> = if scope.old.is_some() { &written } else { scope.path };
-    let resources = spec.field("resources");
+    warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
+}
+
+pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<FieldError>) {
+    let resources = path.field("resources");
     for list in ["requests", "limits"] {
-        let fraction = asked(scope.value.get("spec").unwrap_or(&NULL), list).filter(|amount| !amount.is_integer());
-        if let Some(amount) = fraction {
+        if let Some(amount) = asked(spec, list).filter(|amount| !amount.is_integer()) {
             let detail = format!("fractional byte value {:?} is invalid, must be an integer", amount.canonical());
-            errors.push(FieldError::invalid(resources.field(list).key("storage").text(), Value::Null, detail));
+            lines.push(FieldError::invalid(resources.field(list).key("storage").text(), Value::Null, detail));
         }
+    }
+}
+
+/// Applied to the status of a claim: its amounts, and the states of a resize.
+fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
+    for (name, amount) in entries("capacity") {
+        not_negative(amount, &scope.path.field("capacity").key(name), errors);
+    }
+    let path = scope.path.field("allocatedResourceStatuses");
+    for (name, state) in entries("allocatedResourceStatuses") {
+        resource_name(name, &path, errors);
+        if !RESIZE_STATES.contains(&state.as_str().unwrap_or("")) {
+            errors.push(FieldError::not_supported(path.text(), name.as_str(), &RESIZE_STATES));
+        }
+    }
+    let path = scope.path.field("allocatedResources");
+    for (name, amount) in entries("allocatedResources") {
+        if resource_name(name, &path, errors) {
+            not_negative(amount, &path.key(name), errors);
+        }
+    }
+}
+
+/// Storage, or a driver's own resource. Returns whether the name is valid.
+fn resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
+    let before = errors.len();
+    errors.extend(formats::qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)));
+    if errors.len() == before && name != "storage" && (!name.contains('/') || name.contains("kubernetes.io/")) {
+        errors.push(FieldError::not_supported(path.text(), name, &["storage"]));
+    }
+    errors.len() == before
+}
+
+pub fn not_negative(amount: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if let Some(amount) = amount.as_str().and_then(|text| Quantity::parse(text).ok()).filter(Quantity::is_negative) {
+        errors.push(FieldError::invalid(path.text(), amount.as_i64_ceil(), "must be a valid resource quantity"));
     }
 }

@@ -13,6 +13,7 @@
 #![allow(clippy::result_large_err, reason = "a refusal is rare, and boxing it would be in every plugin's way")]
 
 // generated: one line for each file and folder
+mod addresses;
 mod admission_policy;
 mod api_service;
 mod autoscaler;
@@ -45,10 +46,12 @@ mod service_cidr;
 mod stateful_set;
 mod storage;
 mod volume;
+mod volume_sources;
 mod webhook;
 mod workload;
 
 const FILES: &[&Natives] = &[
+    &addresses::NATIVES,
     &admission_policy::NATIVES,
     &api_service::NATIVES,
     &autoscaler::NATIVES,
@@ -81,6 +84,7 @@ const FILES: &[&Natives] = &[
     &stateful_set::NATIVES,
     &storage::NATIVES,
     &volume::NATIVES,
+    &volume_sources::NATIVES,
     &webhook::NATIVES,
     &workload::NATIVES,
 ];

@@ -22,6 +22,9 @@ pub const NATIVES: Natives = Natives {
         ("claimUpdate", Rule::Plain(claim_update)),
         ("provisionerName", Rule::Plain(provisioner_name)),
         ("provisionerParameters", Rule::Plain(provisioner_parameters)),
+        ("recycledRoot", Rule::Plain(recycled_root)),
+        ("topologyKeyWarning", Rule::Plain(topology_key_warning)),
+        ("volumeAffinityUpdate", Rule::Plain(affinity_update)),
         ("volumeCapacity", Rule::Plain(volume_capacity)),
     ],
     steps: &[("claimSources", claim_sources)],
@@ -97,7 +100,8 @@ fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Applied to a StorageClass's list of terms: labels with values, without duplicates.
 fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::new();
+    // Kubernetes reports an empty term as a duplicate.
+    let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::from([Vec::new()]);
     for (index, term) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
         let place = scope.path.index(index);
         let expressions = place.field("matchLabelExpressions");
@@ -132,14 +136,56 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let capacity = scope.value.as_map().cloned().unwrap_or_default();
     if capacity.get("storage").is_none() || capacity.len() > 1 {
-        errors.push(FieldError::not_supported(scope.path.text(), Value::Map(capacity.clone()), &["storage"]));
+        errors.push(FieldError::not_supported(scope.path.text(), scope.value.clone(), &["storage"]));
     }
     for (name, amount) in &capacity {
+        crate::claim::not_negative(amount, &scope.path.key(name), errors);
         let parsed = amount.as_str().and_then(|text| Quantity::parse(text).ok());
         if parsed.is_some_and(|amount| amount.is_negative() || amount.is_zero()) {
             let path = scope.path.key(name).text();
             errors.push(FieldError::invalid(path, amount.clone(), "must be greater than zero"));
         }
+    }
+}
+
+/// Applied to the spec of a volume that is recycled: that deletes all files below its path.
+fn recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let path = scope.value.str_at(&["hostPath", "path"]);
+    if path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | ".")) {
+        let detail = "may not be 'recycle' for a hostPath mount of '/'";
+        errors.push(FieldError::forbidden(scope.path.child("persistentVolumeReclaimPolicy"), detail));
+    }
+}
+
+fn topology_key_warning(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+    if let Some(words) = scope.value.as_str().and_then(crate::pod::deprecated_label) {
+        lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
+    }
+}
+
+/// Applied to the node affinity of an updated volume: once it is set, only a beta label may become its successor.
+fn affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const SUCCESSORS: [(&str, &str); 5] = [
+        ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
+        ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
+        ("beta.kubernetes.io/os", "kubernetes.io/os"),
+        ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
+        ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
+    ];
+    const TERMS: [&str; 2] = ["required", "nodeSelectorTerms"];
+    let Some(mut old) = scope.old.filter(|old| !old.is_null()).cloned() else { return };
+    let terms = old.path_mut(&TERMS).and_then(Value::as_list_mut).into_iter().flatten();
+    for (was, now) in terms.zip(list(scope.value, &TERMS)) {
+        let expressions = was.get_mut("matchExpressions").and_then(Value::as_list_mut).into_iter().flatten();
+        for (was, now) in expressions.zip(list(now, &["matchExpressions"])) {
+            if SUCCESSORS.iter().any(|pair| *pair == (text(was, "key"), text(now, "key"))) {
+                was.set_path(&["key"], text(now, "key"));
+            }
+        }
+    }
+    if !same(scope.value, &old) {
+        let detail = "field is immutable, except for updating from beta label to GA";
+        errors.push(FieldError::invalid("nodeAffinity", scope.value.clone(), detail));
     }
 }
 
@@ -161,6 +207,14 @@ fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let had_none = before.get("storageClassName").is_none_or(Value::is_null);
     if had_none && annotation(old, CLASS_ANNOTATION).is_none_or(|class| class == given) {
         may_change(&["storageClassName"]);
+    }
+    // The annotation may go when the field takes its place.
+    let [class, stored] = [scope.value, old].map(|claim| annotation(claim, CLASS_ANNOTATION));
+    let has_field = scope.value.path(&["spec", "storageClassName"]).is_some();
+    let is_replaced = had_none && has_field && stored == Some(given) && class.is_none();
+    if class.unwrap_or("") != stored.unwrap_or("") && !is_replaced {
+        let path = format!("metadata.annotations.{CLASS_ANNOTATION}");
+        errors.push(FieldError::invalid(path, class.unwrap_or(""), "field is immutable"));
     }
     if scope.value.str_at(&["status", "phase"]) == "Bound" {
         may_change(&["resources", "requests", "storage"]);

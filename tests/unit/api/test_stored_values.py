@@ -22,7 +22,33 @@ ANNOTATIONS = {
     "kubernetes.io/config.mirror": "without a node",
 }
 CONTAINERS = [{"name": "c", "image": "i"}]
-POD = {"metadata": {"annotations": ANNOTATIONS}, "spec": {"containers": CONTAINERS, "hostnameOverride": "a b"}}
+SPEC = {
+    "containers": CONTAINERS,
+    "hostnameOverride": "a b",
+    "serviceAccountName": "a",
+    "serviceAccount": "b",
+    "os": {"name": "linux"},
+    "hostNetwork": True,
+    "resourceClaims": [{"name": "no-source"}],
+    "securityContext": {
+        "seLinuxChangePolicy": "MountOption",
+        "seccompProfile": {"type": "RuntimeDefault"},
+        "sysctls": [{"name": "net.core.somaxconn", "value": "1"}],
+        "windowsOptions": {"runAsUserName": ""},
+    },
+    "topologySpreadConstraints": [
+        {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "matchLabelKeys": ["app"]}
+    ],
+    "volumes": [{"name": "v", "iscsi": {"targetPortal": "p", "iqn": "bogus", "lun": 256}}],
+}
+POD = {"metadata": {"annotations": ANNOTATIONS}, "spec": SPEC}
+POD_STATUS = {
+    "qosClass": "BestEffort",
+    "resourceClaimStatuses": [{"name": "absent"}] * 2,
+    "conditions": [{"type": "not a name", "status": "True"}],
+}
+CSI = {"driver": "d", "volumeHandle": "h", "nodePublishSecretRef": {"name": "no-namespace"}}
+VOLUME = {"accessModes": ["ReadWriteOnce"], "csi": CSI}
 LABELS = {"app": "a"}
 
 
@@ -33,12 +59,16 @@ def template(**spec: Any) -> Object:
 WORKLOAD = {"spec": {"selector": {"matchLabels": LABELS}, "template": template()}}
 JOB = {"spec": {"manualSelector": True, **WORKLOAD["spec"], "template": template(restartPolicy="Never")}}
 STORED = [
-    ("Pod", POD | {"status": {"qosClass": "BestEffort", "resourceClaimStatuses": [{"name": "absent"}]}}),
+    ("Pod", POD | {"status": POD_STATUS}),
     ("PodTemplate", {"template": template()}),
     ("ReplicationController", {"spec": {"template": template()}}),
     *((kind, WORKLOAD) for kind in ("DaemonSet", "Deployment", "ReplicaSet", "StatefulSet")),
     ("Job", JOB),
     ("CronJob", {"spec": {"schedule": "@daily", "jobTemplate": {"spec": {"template": JOB["spec"]["template"]}}}}),
+    ("Service", {"spec": {"ports": [{"port": 80, "appProtocol": ""}], "internalTrafficPolicy": ""}}),
+    ("PersistentVolume", {"spec": VOLUME | {"capacity": {"storage": "1"}}}),
+    ("VolumeAttachment", {"spec": {"attacher": "d", "nodeName": "n", "source": {"inlineVolumeSpec": VOLUME}}}),
+    ("CSIDriver", {"spec": {"fsGroupPolicy": ""}}),
     ("Node", {"spec": {"podCIDR": "x }"}}),
     ("Node", {"spec": {"podCIDRs": ["x }"]}}),
     ("Node", {"spec": {"podCIDR": "10.0.0.0/24", "podCIDRs": ["10.0.0.0/24", "10.0.1.0/24"]}}),
@@ -101,3 +131,23 @@ def test_a_stored_object_can_be_updated_and_deleted(machinery: _core.Machinery, 
     send("delete")
     send("patch", {"metadata": {"finalizers": None}})
     send("get", code=404)
+
+
+def test_a_stored_error_excuses_no_other(machinery: _core.Machinery) -> None:
+    (kind,) = (each for each in all_kinds() if each.kind == "PodTemplate")
+    machinery.add_kinds([(kind.encode(), {})])
+    good = {"name": "good", "emptyDir": {}}
+    bad, worse = ({"name": name, "cinder": {"volumeID": "v", "secretRef": {}}} for name in ("bad", "worse"))
+
+    def errors(*volumes: Object) -> list[str]:
+        new, old = (
+            machinery.default("", "v1", "podtemplates", {"metadata": metadata, "template": {"spec": spec}})
+            for metadata in [{"name": "a", "namespace": "a", "resourceVersion": "1"}]
+            for spec in ({"containers": CONTAINERS, "volumes": list(each)} for each in (volumes, [bad]))
+        )
+        return [error["field"] for error in machinery.validate_update("", "v1", "podtemplates", new, old)]
+
+    assert errors(bad, good) == errors(good, bad) == []
+    assert errors(bad, worse) == ["template.spec.volumes[1].cinder.secretRef.name"]
+    assert errors(good, bad, worse) == ["template.spec.volumes[2].cinder.secretRef.name"]
+    assert errors(bad | {"name": "Bad"}) == ["template.spec.volumes[0].name"]

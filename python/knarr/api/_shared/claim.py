@@ -6,6 +6,7 @@ from knarr.declare.rules import (
     all_of,
     at,
     fail,
+    forbidden_pointer,
     is_set,
     is_unset,
     is_value,
@@ -65,4 +66,10 @@ CLAIM_SPEC = TypeRules(
     ),
 )
 
-__all__ = ["CLAIM_SPEC"]
+#: For claims and volumes.
+CLASS_ANNOTATION_WARNING = at(
+    "metadata.annotations[volume.beta.kubernetes.io/storage-class]",
+    forbidden_pointer('deprecated since v1.8; use "storageClassName" attribute instead'),
+)
+
+__all__ = ["CLAIM_SPEC", "CLASS_ANNOTATION_WARNING"]

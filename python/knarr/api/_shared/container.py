@@ -150,10 +150,12 @@ EPHEMERAL_CONTAINER = TypeRules(
     type="io.k8s.api.core.v1.EphemeralContainer",
     defaults=CONTAINER.defaults,
     rules=(
+        *(at(field, forbidden(_NOT_EPHEMERAL)) for field in ("ports", "resources", "resizePolicy")),
         *(
-            at(field, forbidden(_NOT_EPHEMERAL))
-            for field in ("ports", "resources", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
+            at(field, forbidden_pointer(_NOT_EPHEMERAL))
+            for field in ("livenessProbe", "readinessProbe", "startupProbe", "lifecycle")
         ),
+        at("image", native("trimmed")),
         at(
             "volumeMounts[*]",
             at("subPath", forbidden(_NOT_EPHEMERAL)),

@@ -7,6 +7,7 @@ from knarr.declare.rules import (
     at,
     at_most,
     between,
+    count_of,
     fail,
     first,
     forbidden,
@@ -17,19 +18,34 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    ratchet,
     required,
     text,
+    text_pointer,
     unique,
     when,
 )
 
 from .container import CONTAINER, INIT_CONTAINER, MAIN_CONTAINER
 from .scheduling import NODE_AFFINITY, POD_AFFINITY, SPREAD, TOLERATION
-from .security import POD_SECURITY_CONTEXT
+from .security import OPERATING_SYSTEM, POD_SECURITY_CONTEXT, in_containers
 from .volume import VOLUME
 
 _NAMESERVERS_MAX = 3
 _SEARCHES_MAX = 32
+_CLAIM_NAMES = ("resourceClaimName", "resourceClaimTemplateName")
+_MANY_CLAIM_NAMES = "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
+_NO_CLAIM_NAME = "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
+
+_POD_RESOURCES = when(
+    is_value("$.os.name", "windows"),
+    fail("forbidden", "may not be set for a windows pod"),
+    otherwise=[
+        at("claims", forbidden("claims may not be set for Resources at pod-level")),
+        native("resources", pod=True),
+        native("withinPodResources"),
+    ],
+)
 
 #: Drops the fields of a pod or its template whose feature gates are off.
 DROP_GATED = steps.native("gatedFields")
@@ -76,7 +92,13 @@ POD_SPEC = TypeRules(
         at("volumes", at("[*]", apply("Volume")), unique("name", report="name", skip_empty=True, sound=True)),
         at(
             "resourceClaims",
-            at("[*]", at("name", first(required(), text("dns1123Label")))),
+            at(
+                "[*]",
+                at("name", first(required(), text("dns1123Label"))),
+                when(count_of(_CLAIM_NAMES, 2), fail("invalid", _MANY_CLAIM_NAMES)),
+                when(count_of(_CLAIM_NAMES, 0, 0), fail("invalid", _NO_CLAIM_NAME)),
+                *(at(field, text_pointer("dns1123Subdomain")) for field in _CLAIM_NAMES),
+            ),
             unique("name", report="name"),
         ),
         at(
@@ -86,9 +108,9 @@ POD_SPEC = TypeRules(
             unique("name", report="name"),
             native("hostPorts"),
         ),
-        at("initContainers[*]", apply("Container"), apply("Container.init")),
+        at("initContainers", at("[*]", apply("Container"), apply("Container.init")), native("initHostPorts")),
         native("initNames"),
-        at("resources", when(is_set(pointer=True), native("resources", pod=True))),
+        at("resources", when(is_set(pointer=True), _POD_RESOURCES)),
         when(is_value("hostNetwork", True), native("hostNetworkPorts")),
         at("restartPolicy", one_of("Always", "OnFailure", "Never", required=True)),
         at("dnsPolicy", one_of("ClusterFirstWithHostNet", "ClusterFirst", "Default", "None", required=True)),
@@ -132,8 +154,10 @@ POD_SPEC = TypeRules(
             at("[*]", apply("TopologySpreadConstraint")),
             native("spreadRepeated"),
         ),
+        native("hostProcess"),
         when(
             is_value("hostUsers", False),
+            *in_containers(at("volumeDevices", forbidden("when `hostUsers` is false"))),
             *(
                 when(is_value(field, True), fail("forbidden", "when `hostUsers` is false", report=shown))
                 for field, shown in (("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC"))
@@ -151,10 +175,10 @@ POD_SPEC = TypeRules(
             at("hostnames[*]", text("dns1123Subdomain", empty=True)),
         ),
         at("priorityClassName", text("dns1123Subdomain")),
-        at("runtimeClassName", text("dns1123Subdomain")),
-        at("preemptionPolicy", when(is_set(pointer=True), one_of("Never", "PreemptLowerPriority", required=True))),
-        at("overhead", native("resourceAmounts")),
-        at("os", when(is_set(pointer=True), native("osName"))),
+        at("runtimeClassName", text_pointer("dns1123Subdomain")),
+        at("preemptionPolicy", when(is_set(pointer=True), one_of("PreemptLowerPriority", "Never", required=True))),
+        at("overhead", when(is_set(), native("overhead"))),
+        when(is_set("os", pointer=True), apply("PodSpec.os")),
     ),
     uses=(
         CONTAINER,
@@ -166,6 +190,7 @@ POD_SPEC = TypeRules(
         SPREAD,
         TOLERATION,
         POD_SECURITY_CONTEXT,
+        OPERATING_SYSTEM,
         POD_DNS,
     ),
 )
@@ -176,7 +201,7 @@ POD_TEMPLATE = TypeRules(
         # Kubernetes reports a template's labels at `template.labels`, without `metadata`.
         native("templateMeta"),
         native("templateAnnotations"),
-        at("spec", apply("PodSpec")),
+        ratchet(at("spec", apply("PodSpec")), native("profileAnnotations")),
         at("spec.ephemeralContainers", forbidden("ephemeral containers not allowed in pod template")),
     ),
     uses=(POD_SPEC,),

@@ -16,6 +16,7 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    one_of_pointer,
     required,
     text,
     when,
@@ -100,6 +101,7 @@ POD_AFFINITY_TERM = TypeRules(
         at("labelSelector", label_selector()),
         at("namespaceSelector", label_selector()),
         at("namespaces", native("affinityNamespaces")),
+        native("labelKeys"),
         at("topologyKey", required("can not be empty"), text("qualifiedName", empty=True)),
     ),
 )
@@ -151,8 +153,9 @@ SPREAD = TypeRules(
         at("topologyKey", required("can not be empty")),
         at("whenUnsatisfiable", one_of("DoNotSchedule", "ScheduleAnyway")),
         native("minDomains"),
-        at("nodeAffinityPolicy", one_of("Honor", "Ignore", optional=True)),
-        at("nodeTaintsPolicy", one_of("Honor", "Ignore", optional=True)),
+        at("nodeAffinityPolicy", one_of_pointer("Honor", "Ignore")),
+        at("nodeTaintsPolicy", one_of_pointer("Honor", "Ignore")),
+        native("labelKeys"),
         at("labelSelector", label_selector()),
     ),
 )

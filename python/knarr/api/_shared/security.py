@@ -1,6 +1,7 @@
 """Security contexts of pods and containers, and the profiles they name."""
 
 from knarr.declare import TypeRules
+from knarr.declare.json import Node
 from knarr.declare.rules import (
     all_of,
     any_of,
@@ -8,20 +9,27 @@ from knarr.declare.rules import (
     at,
     at_most,
     between,
+    ends,
     fail,
     first,
+    forbidden_pointer,
     is_set,
     is_unset,
     is_value,
     native,
     one_of,
+    one_of_pointer,
     required,
+    starts,
     text,
+    text_pointer,
     unique,
     when,
 )
 
 MAX_ID = 2**31 - 1
+
+_PADDED = any_of(*(edge(".", space) for edge in (starts, ends) for space in " \t\r\n"))
 
 SECCOMP_PROFILE = TypeRules(
     "SeccompProfile",
@@ -55,7 +63,12 @@ APPARMOR_PROFILE = TypeRules(
     rules=(
         when(
             is_value("type", "Localhost"),
-            at("localhostProfile", required("must be set when AppArmor type is Localhost"), at_most(4095)),
+            at(
+                "localhostProfile",
+                when(_PADDED, fail("invalid", "must not be padded with whitespace")),
+                required("must be set when AppArmor type is Localhost"),
+                at_most(4095),
+            ),
             otherwise=[
                 at(
                     "type",
@@ -73,12 +86,26 @@ APPARMOR_PROFILE = TypeRules(
     ),
 )
 
+WINDOWS_OPTIONS = TypeRules(
+    "WindowsSecurityContextOptions",
+    rules=(
+        at("gmsaCredentialSpecName", text_pointer("dns1123Subdomain")),
+        at(
+            "gmsaCredentialSpec",
+            when(is_value(".", ""), fail("invalid", "gmsaCredentialSpec cannot be an empty string")),
+            at_most(64 * 1024, invalid="gmsaCredentialSpec size must be under 64 KiB"),
+        ),
+        at("runAsUserName", native("windowsUserName")),
+    ),
+)
+_WINDOWS_OPTIONS = at("windowsOptions", when(is_set(), apply("WindowsSecurityContextOptions")))
+
 SECURITY_CONTEXT = TypeRules(
     "SecurityContext",
     rules=(
         at("runAsUser", between(0, MAX_ID)),
         at("runAsGroup", between(0, MAX_ID)),
-        at("procMount", one_of("Default", "Unmasked", optional=True)),
+        at("procMount", one_of_pointer("Default", "Unmasked")),
         when(
             # The caller of this type is a Container, whose caller is a PodSpec.
             all_of(
@@ -99,9 +126,10 @@ SECURITY_CONTEXT = TypeRules(
                 native("escalationCapabilities"),
             ),
         ),
+        _WINDOWS_OPTIONS,
         at("appArmorProfile", when(is_set(pointer=True), apply("AppArmorProfile"))),
     ),
-    uses=(SECCOMP_PROFILE, APPARMOR_PROFILE),
+    uses=(SECCOMP_PROFILE, APPARMOR_PROFILE, WINDOWS_OPTIONS),
 )
 
 POD_SECURITY_CONTEXT = TypeRules(
@@ -113,16 +141,65 @@ POD_SECURITY_CONTEXT = TypeRules(
         at("supplementalGroups[*]", between(0, MAX_ID)),
         at(
             "sysctls",
-            at("[*]", at("name", first(required(), text("sysctl")))),
+            at("[*]", at("name", first(required(), text("sysctl")), native("hostSysctls"))),
             unique("name", report="name"),
         ),
-        at("fsGroupChangePolicy", one_of("Always", "OnRootMismatch", optional=True)),
+        at("fsGroupChangePolicy", one_of_pointer("Always", "OnRootMismatch")),
         at("seccompProfile", when(is_set(pointer=True), apply("SeccompProfile"))),
+        _WINDOWS_OPTIONS,
         at("appArmorProfile", when(is_set(pointer=True), apply("AppArmorProfile"))),
-        at("supplementalGroupsPolicy", one_of("Merge", "Strict", optional=True)),
-        at("seLinuxChangePolicy", one_of("MountOption", "Recursive", optional=True)),
+        at("supplementalGroupsPolicy", one_of_pointer("Merge", "Strict")),
+        at("seLinuxChangePolicy", one_of_pointer("Recursive")),
     ),
-    uses=(SECCOMP_PROFILE, APPARMOR_PROFILE),
+    uses=(SECCOMP_PROFILE, APPARMOR_PROFILE, WINDOWS_OPTIONS),
 )
 
-__all__ = ["APPARMOR_PROFILE", "MAX_ID", "POD_SECURITY_CONTEXT", "SECCOMP_PROFILE", "SECURITY_CONTEXT"]
+
+def _not_for_windows(*fields: str) -> list[Node]:
+    return [at(field, forbidden_pointer("cannot be set for a windows pod")) for field in fields]
+
+
+def in_containers(*rules: Node) -> list[Node]:
+    """Apply rules to the containers of all three lists of a PodSpec."""
+    return [at(f"{field}[*]", *rules) for field in ("initContainers", "containers", "ephemeralContainers")]
+
+
+_NOT_FOR_LINUX = at(
+    "securityContext.windowsOptions", forbidden_pointer("windows options cannot be set for a linux pod")
+)
+_OF_BOTH = ("appArmorProfile", "runAsGroup", "runAsUser", "seLinuxOptions", "seccompProfile")
+_OF_POD = (
+    "fsGroup",
+    "fsGroupChangePolicy",
+    "seLinuxChangePolicy",
+    "supplementalGroups",
+    "supplementalGroupsPolicy",
+    "sysctls",
+)
+_OF_CONTAINER = ("allowPrivilegeEscalation", "capabilities", "privileged", "procMount", "readOnlyRootFilesystem")
+
+#: A PodSpec that names its operating system cannot have the fields of the other one.
+OPERATING_SYSTEM = TypeRules(
+    "PodSpec.os",
+    rules=(
+        at("os", native("osName")),
+        when(is_value("os.name", "linux"), _NOT_FOR_LINUX, *in_containers(_NOT_FOR_LINUX)),
+        when(
+            is_value("os.name", "windows"),
+            *_not_for_windows("hostIPC", "hostPID", "hostUsers", "shareProcessNamespace"),
+            at("securityContext", *_not_for_windows(*_OF_BOTH, *_OF_POD)),
+            *in_containers(at("securityContext", apply("SecurityContext.windows"))),
+        ),
+    ),
+    uses=(TypeRules("SecurityContext.windows", rules=_not_for_windows(*_OF_BOTH, *_OF_CONTAINER)),),
+)
+
+__all__ = [
+    "APPARMOR_PROFILE",
+    "MAX_ID",
+    "OPERATING_SYSTEM",
+    "POD_SECURITY_CONTEXT",
+    "SECCOMP_PROFILE",
+    "SECURITY_CONTEXT",
+    "in_containers",
+]

@@ -1,22 +1,26 @@
-"""Volumes, with exactly one source each. For sources that knarr's nodes cannot mount, only their presence is
-checked."""
+"""Volumes, with exactly one source each. Sources that knarr's nodes cannot mount are validated too."""
 
 from knarr.declare import TypeRules, native_default, set_to
 from knarr.declare.json import Node, Nodes
 from knarr.declare.rules import (
+    any_of,
     apply,
     at,
     between,
+    contains,
     count_of,
     fail,
     first,
+    forbidden,
     is_set,
     is_value,
     label_selector,
+    meta_template,
     name,
     native,
     not_,
     one_of,
+    one_of_pointer,
     required,
     starts,
     text,
@@ -121,7 +125,44 @@ PROJECTION = TypeRules(
     uses=(KEY_TO_PATH, DOWNWARD_FILE, TOKEN_PROJECTION),
 )
 
-_PRESENT: Nodes = ()
+
+def secret_ref(*fields: str) -> Node:
+    """A source's optional `secretRef`, which must have these fields."""
+    return at("secretRef", when(is_set(pointer=True), *(at(field, required()) for field in fields)))
+
+
+def iscsi(*, persistent: bool) -> Nodes:
+    """The rules of an iSCSI source, in a pod or in a PersistentVolume."""
+    return (
+        at("targetPortal", required()),
+        at("iqn", first(required(), native("iscsiName", persistent=persistent))),
+        at("lun", between(0, 255)),
+        when(
+            any_of(is_value("chapAuthDiscovery", True), is_value("chapAuthSession", True)),
+            at("secretRef", required(pointer=True)),
+        ),
+        at("initiatorName", native("iscsiName", persistent=persistent), report="initiatorname"),
+    )
+
+
+_PARTITION = at("partition", between(0, 255, detail="must be between 1 and 255, inclusive"))
+
+#: Kubernetes' errors use another name for this source, so it is checked outside the union of all sources.
+GCE_DISK = at(
+    "gcePersistentDisk", when(is_set(pointer=True), at("pdName", required()), _PARTITION), report="persistentDisk"
+)
+
+#: The metadata that a claim template cannot have. Kubernetes' errors spell `uid` as Go does.
+_NOT_IN_CLAIM_TEMPLATES = (
+    at("uid", forbidden("cannot be set"), report="uID"),
+    *(
+        at(field, forbidden("cannot be set"))
+        for field in (
+            "name", "generateName", "namespace", "selfLink", "resourceVersion", "generation", "creationTimestamp",
+            "deletionTimestamp", "deletionGracePeriodSeconds", "ownerReferences", "finalizers", "managedFields",
+        )
+    ),
+)  # fmt: skip
 _MANAGED_DISK = "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}"
 _BLOB_DISK = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd"
 
@@ -146,11 +187,11 @@ SOURCES: dict[str, Nodes] = {
         ),
     ),
     "gitRepo": (at("repository", required()), at("directory", text("localDescendingPath"))),
-    "gcePersistentDisk": (at("pdName", required()),),
-    "awsElasticBlockStore": (at("volumeID", required()),),
+    "gcePersistentDisk": (),
+    "awsElasticBlockStore": (at("volumeID", required()), _PARTITION),
     "secret": (at("secretName", required()), _mode("defaultMode"), at("items[*]", apply("KeyToPath"))),
     "nfs": (at("server", required()), at("path", required(), text("absolutePath", empty=True))),
-    "iscsi": (at("targetPortal", required()), at("iqn", required())),
+    "iscsi": iscsi(persistent=False),
     "glusterfs": (at("endpoints", required()), at("path", required())),
     "flocker": (
         when(
@@ -161,13 +202,17 @@ SOURCES: dict[str, Nodes] = {
             count_of(("datasetName", "datasetUUID"), 2),
             fail("invalid", "datasetName and datasetUUID can not be specified simultaneously", value="resource"),
         ),
+        at("datasetName", when(contains(".", "/"), fail("invalid", "must not contain '/'"))),
     ),
     "persistentVolumeClaim": (at("claimName", required()),),
     "rbd": (at("monitors", required()), at("image", required())),
-    "cinder": (at("volumeID", required()),),
+    "cinder": (at("volumeID", required()), secret_ref("name")),
     "cephfs": (at("monitors", required()),),
     "quobyte": (
-        at("registry", required("must be a host:port pair or multiple pairs separated by commas")),
+        first(
+            at("registry", required("must be a host:port pair or multiple pairs separated by commas")),
+            native("quobyteRegistry"),
+        ),
         at("volume", required()),
     ),
     "downwardAPI": (_mode("defaultMode"), native("downwardFiles")),
@@ -185,7 +230,7 @@ SOURCES: dict[str, Nodes] = {
             at("lun", required("lun is required if targetWWNs is specified", pointer=True), between(0, 255)),
         ),
     ),
-    "flexVolume": (at("driver", required()),),
+    "flexVolume": (at("driver", required()), at("options{key}", native("flexOption"))),
     "configMap": (at("name", required()), _mode("defaultMode"), at("items[*]", apply("KeyToPath"))),
     "azureFile": (at("secretName", required()), at("shareName", required())),
     "vsphereVolume": (at("volumePath", required()),),
@@ -194,22 +239,32 @@ SOURCES: dict[str, Nodes] = {
     "azureDisk": (
         at("diskName", required()),
         at("diskURI", required()),
-        at("cachingMode", one_of("None", "ReadOnly", "ReadWrite", optional=True)),
-        at("kind", one_of("Dedicated", "Managed", "Shared", optional=True)),
+        at("cachingMode", one_of_pointer("None", "ReadOnly", "ReadWrite")),
+        at("kind", one_of_pointer("Dedicated", "Managed", "Shared")),
         when(
             is_value("kind", "Managed"),
             at("diskURI", when(not_(starts(".", "/subscriptions/")), one_of(_MANAGED_DISK))),
             otherwise=[at("diskURI", when(not_(starts(".", "https://")), one_of(_BLOB_DISK)))],
         ),
     ),
-    "storageos": _PRESENT,
+    "storageos": (
+        at("volumeName", name("dns1123Label")),
+        at("volumeNamespace", text("dns1123Label")),
+        secret_ref("name"),
+    ),
     "projected": (_mode("defaultMode"), at("sources[*]", apply("VolumeProjection")), native("projectedPaths")),
     "scaleIO": (at("gateway", required()), at("system", required()), at("volumeName", required())),
-    "csi": (at("driver", native("driverName")),),
+    "csi": (
+        at("driver", native("driverName")),
+        when(is_set("nodePublishSecretRef", pointer=True), at("nodePublishSecretRef.name", required())),
+        native("csiSecretName"),
+    ),
     "ephemeral": (
         at(
             "volumeClaimTemplate",
-            first(required(pointer=True), at("spec", apply("PersistentVolumeClaimSpec"))),
+            required(pointer=True),
+            at("metadata", meta_template(), *_NOT_IN_CLAIM_TEMPLATES),
+            when(is_set(pointer=True), at("spec", apply("PersistentVolumeClaimSpec"))),
         ),
     ),
     "image": (at("pullPolicy", one_of("Always", "IfNotPresent", "Never", required=True)),),
@@ -221,6 +276,8 @@ VOLUME = TypeRules(
     defaults=(set_to("emptyDir", {}, when={"count": list(SOURCES), "min": 0, "max": 0}),),
     rules=(
         union(SOURCES, many="may not specify more than 1 volume type", none="must specify a volume type"),
+        GCE_DISK,
+        when(is_set("iscsi.initiatorName", pointer=True), native("iscsiLength", persistent=False)),
         at("name", name("dns1123Label")),
     ),
     uses=(
@@ -245,4 +302,4 @@ VOLUME = TypeRules(
     ),
 )
 
-__all__ = ["AZURE_DISK", "HOST_PATH", "SOURCES", "VOLUME", "filled"]
+__all__ = ["AZURE_DISK", "GCE_DISK", "HOST_PATH", "SOURCES", "VOLUME", "filled", "iscsi", "secret_ref"]

@@ -12,12 +12,10 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
 use super::CONTAINER_LISTS;
+use super::profiles::{APPARMOR, SECCOMP_CONTAINER, SECCOMP_POD};
 use crate::{list, text};
 
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
-const SECCOMP_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const SECCOMP_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
 fn annotations(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
     let map = pod.path(&["metadata", "annotations"]).and_then(Value::as_map);
@@ -65,8 +63,9 @@ fn check_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>
         } else if key == DELETION_COST && !is_cost(value) {
             errors.push(invalid(value, "must be a 32bit integer"));
         } else if key == SECCOMP_POD || key.starts_with(SECCOMP_CONTAINER) {
-            errors
-                .extend(seccomp_errors(value).into_iter().map(|why| FieldError::invalid(path.child(key), value, why)));
+            let shown = value.strip_prefix("localhost/").unwrap_or(value);
+            let invalid = |why| FieldError::invalid(path.child(key), shown, why);
+            errors.extend(seccomp_errors(value).into_iter().map(invalid));
         } else if let Some(container) = key.strip_prefix(APPARMOR) {
             let names = CONTAINER_LISTS.iter().flat_map(|field| list(spec, field)).map(|one| text(one, "name"));
             if !containers.get_or_insert_with(|| names.collect()).contains(container) {

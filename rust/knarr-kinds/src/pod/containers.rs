@@ -164,3 +164,10 @@ pub fn escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
         errors.push(FieldError::invalid(scope.path.text(), shown(scope.value), detail));
     }
 }
+
+/// Applied to the init containers, which are checked one by one. Kubernetes' errors name the first in any case.
+pub fn init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    for container in scope.value.as_list().unwrap_or(&[]).iter().filter(|container| container.get("ports").is_some()) {
+        host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);
+    }
+}

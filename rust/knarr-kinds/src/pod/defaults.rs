@@ -131,6 +131,21 @@ fn host_network_ports(container: &mut Value) {
     }
 }
 
+/// A new pod with pod-level resources gets the huge pages of its containers. This is no default, because a stored pod's
+/// spec must not change.
+pub fn pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
+    let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
+    let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());
+    let mut sums = super::resources::sum_of(pod.get("spec").unwrap_or(&NULL), "limits");
+    sums.retain(|name, _| name.starts_with("hugepages-") && !is_given(name));
+    for (name, sum) in &sums {
+        pod.set_path(&["spec", "resources", "limits", name], sum.canonical());
+    }
+    if !sums.is_empty() {
+        pod_level_requests(pod);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::tag_is_latest;

@@ -7,7 +7,9 @@ use knarr_value::Value;
 use super::CONTAINER_LISTS;
 
 /// Paths to the fields. A step that reaches a list continues in each item.
-const OF_SPEC: [&[&str]; 3] = [
+const OF_SPEC: [&[&str]; 5] = [
+    &["ephemeralContainers", "restartPolicy"],
+    &["ephemeralContainers", "restartPolicyRules"],
     &["hostnameOverride"],
     &["volumes", "projected", "sources", "clusterTrustBundle"],
     &["volumes", "projected", "sources", "podCertificate"],
@@ -22,6 +24,13 @@ const SPECS: [&[&str]; 4] = [
     &["spec"],
 ];
 
+/// Applied to a Pod's status.
+pub fn drop_status_fields(status: &mut Value) {
+    for field in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
+        remove(status, &[field, "allocatedResourcesStatus"]);
+    }
+}
+
 /// Applied to a Pod, or to an object with a pod template.
 pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     let Some(place) = SPECS.into_iter().find(|place| object.path(place).is_some()) else { return };
@@ -32,10 +41,21 @@ pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     let Some(spec) = object.path_mut(place) else { return };
     let old = old.and_then(|old| old.path(place));
     drop_unused(spec, old, &OF_SPEC);
+    align_service_account(spec, old);
     for field in CONTAINER_LISTS {
         if let Some(containers) = spec.get_mut(field) {
             drop_unused(containers, old.and_then(|old| old.get(field)), &OF_CONTAINER);
         }
+    }
+}
+
+/// `serviceAccount` is the deprecated name of `serviceAccountName`, which wins. A stored difference stays until one of
+/// them changes.
+fn align_service_account(spec: &mut Value, old: Option<&Value>) {
+    const FIELDS: [&str; 2] = ["serviceAccountName", "serviceAccount"];
+    let unchanged = old.is_some_and(|old| FIELDS.iter().all(|field| old.get(field) == spec.get(field)));
+    if let Some(name) = spec.get(FIELDS[0]).filter(|name| !unchanged && spec.get(FIELDS[1]) != Some(name)).cloned() {
+        spec.set_path(&FIELDS[1..], name);
     }
 }
 
@@ -56,6 +76,15 @@ fn has(value: &Value, path: &[&str]) -> bool {
 fn remove(value: &mut Value, path: &[&str]) {
     match (value, path) {
         (Value::List(items), _) => items.iter_mut().for_each(|item| remove(item, path)),
+        // A lifecycle that has nothing else is dropped with it.
+        (Value::Map(map), ["lifecycle", field])
+            if map
+                .get("lifecycle")
+                .and_then(Value::as_map)
+                .is_some_and(|all| all.len() == 1 && all.contains_key(field)) =>
+        {
+            map.remove("lifecycle");
+        }
         (Value::Map(map), [field]) => drop(map.remove(field)),
         (Value::Map(map), [field, rest @ ..]) => map.get_mut(field).into_iter().for_each(|child| remove(child, rest)),
         _ => {}

@@ -5,6 +5,10 @@
 //! ```
 //! Source: the Pod strategy of kube-apiserver 1.34.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use knarr_schema::rules::Scope;
+use knarr_schema::{FieldError, formats};
 use knarr_value::{Map, Str, Value, value};
 
 /// Terms of required affinity are in the list itself, those of preferred affinity one level lower.
@@ -59,6 +63,41 @@ fn add(term: &mut Value, labels: &Map, field: &str, operator: &str) {
         _ => {
             selector.insert(Str::from("matchExpressions"), Value::List(added));
         }
+    }
+}
+
+/// Applied to an affinity term or a spread constraint. The selector of a pod already has the merged keys, so one of
+/// them is a conflict only if the selector has it twice.
+pub fn check(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let keys = |field: &str| crate::list(scope.value, field).iter().map(|key| key.as_str().unwrap_or(""));
+    let selector = scope.get("labelSelector");
+    for field in ["matchLabelKeys", "mismatchLabelKeys"].into_iter().filter(|field| keys(field).len() > 0) {
+        let path = scope.path.field(field);
+        if selector.is_null() {
+            errors.push(FieldError::forbidden(path.text(), "must not be specified when labelSelector is not set"));
+            continue;
+        }
+        for (index, key) in keys(field).enumerate() {
+            let invalid = |why| FieldError::invalid(path.index(index).text(), key, why);
+            errors.extend(formats::qualified_name(key).into_iter().map(invalid));
+        }
+    }
+    let positions: BTreeMap<&str, usize> = keys("matchLabelKeys").zip(0..).collect();
+    if positions.is_empty() {
+        return;
+    }
+    let labels = selector.get("matchLabels").and_then(Value::as_map).into_iter().flatten();
+    let mut selected: BTreeSet<&str> = labels.map(|(key, _)| key.as_str()).collect();
+    for key in crate::list(selector, "matchExpressions").iter().map(|expression| crate::text(expression, "key")) {
+        if let (false, Some(index)) = (selected.insert(key), positions.get(key)) {
+            let detail = "exists in both matchLabelKeys and labelSelector";
+            errors.push(FieldError::invalid(scope.path.index(*index).text(), key, detail));
+        }
+    }
+    let mismatched: BTreeSet<&str> = keys("mismatchLabelKeys").collect();
+    for (index, key) in keys("matchLabelKeys").enumerate().filter(|(_, key)| mismatched.contains(key)) {
+        let detail = "exists in both matchLabelKeys and mismatchLabelKeys";
+        errors.push(FieldError::invalid(scope.path.field("matchLabelKeys").index(index).text(), key, detail));
     }
 }
 

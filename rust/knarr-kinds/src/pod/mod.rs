@@ -9,6 +9,7 @@ mod gated;
 mod handlers;
 mod label_keys;
 mod life;
+mod profiles;
 mod references;
 mod resize;
 mod resources;
@@ -19,17 +20,30 @@ mod tolerations;
 pub mod update;
 mod volumes;
 mod warnings;
+mod windows;
 
 use knarr_schema::Natives;
 use knarr_schema::library::{Rule, with};
+use knarr_schema::path::Path;
 use knarr_schema::table::cells::text_or;
+use knarr_value::Value;
 
-use crate::{behavior, plugin};
+use crate::{behavior, list, plugin};
 
 pub use resources::{amount, base_name, check_limits, container_name, is_standard_quota, overcommits};
 pub use warnings::deprecated_label;
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// Visits each container of a PodSpec with its path, in Kubernetes' order.
+fn each_container(spec: &Value, path: &Path<'_>, see: &mut dyn FnMut(&Value, &Path<'_>)) {
+    for field in CONTAINER_LISTS {
+        let place = path.field(field);
+        for (index, container) in list(spec, field).iter().enumerate() {
+            see(container, &place.index(index));
+        }
+    }
+}
 
 pub const NATIVES: Natives = Natives {
     rules: &[
@@ -37,6 +51,16 @@ pub const NATIVES: Natives = Natives {
         ("resourceAmounts", Rule::Plain(resources::amounts)),
         ("hostPorts", Rule::Plain(containers::host_ports)),
         ("hostNetworkPorts", Rule::Plain(containers::host_network_ports)),
+        ("initHostPorts", Rule::Plain(containers::init_host_ports)),
+        ("hostSysctls", Rule::Plain(spec::host_sysctls)),
+        ("labelKeys", Rule::Plain(label_keys::check)),
+        ("overhead", Rule::Plain(resources::overhead)),
+        ("withinPodResources", Rule::Plain(resources::within_pod)),
+        ("ephemeralClaimNames", Rule::Plain(volumes::ephemeral_claim_names)),
+        ("profileAnnotations", Rule::Plain(profiles::match_annotations)),
+        ("windowsUserName", Rule::Plain(windows::user_name)),
+        ("hostProcess", Rule::Plain(windows::host_process)),
+        ("nodeTermWarnings", Rule::Plain(warnings::required_node_term)),
         ("initNames", Rule::Plain(containers::init_names)),
         ("envFrom", Rule::Plain(containers::env_from)),
         ("resizePolicy", Rule::Plain(containers::resize_policy)),
@@ -80,6 +104,8 @@ pub const NATIVES: Natives = Natives {
     steps: &[
         ("gatedFields", gated::drop_fields),
         ("labelKeys", label_keys::merge),
+        ("appArmorFields", profiles::apparmor_from_annotations),
+        ("podHugePages", defaults::pod_level_huge_pages),
         ("podStatus", status::new),
         ("podStatusUpdate", status::update),
         ("podResize", resize::prepare),

@@ -1,10 +1,11 @@
 //! ResourceRequirements: names, amounts, requests within limits, huge pages, claims. Also maps of amounts, such as a
 //! node's capacity.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use knarr_pod::resources::{Quantities, together};
 use knarr_schema::path::Path;
-use knarr_schema::rules::{NULL, Scope};
+use knarr_schema::rules::{Frame, NULL, Scope};
 use knarr_schema::{FieldError, Reason, formats};
 use knarr_value::{Quantity, Str, Value};
 use serde::Deserialize;
@@ -128,12 +129,9 @@ pub struct Of {
 }
 
 fn huge(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
-    let (Some(size), Some(amount)) =
-        (name.strip_prefix(HUGE).and_then(|size| Quantity::parse(size).ok()), quantity(value))
-    else {
-        return;
-    };
-    let (size, total) = (size.as_bytes_ceil(), amount.as_bytes_ceil());
+    let Some(amount) = quantity(value) else { return };
+    let size = name.strip_prefix(HUGE).and_then(|size| Quantity::parse(size).ok()).filter(Quantity::is_integer);
+    let (size, total) = (size.map_or(0, |size| size.as_bytes_ceil()), amount.as_bytes_ceil());
     if size <= 0 || total % size != 0 {
         let text = amount.canonical();
         errors.push(FieldError::invalid(
@@ -190,7 +188,7 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if huge_pages && !plain {
         errors.push(FieldError::forbidden(scope.path.text(), "HugePages require cpu or memory"));
     }
-    claims(scope, errors);
+    claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
 }
 
 /// Applied to the limits of something that is not a container but has the same fields.
@@ -198,16 +196,16 @@ pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     requirements(&Of { pod: false }, scope, errors);
 }
 
-/// The claims of a container must be claims of its pod; the caller's root is the pod's spec.
-fn claims(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+/// The claims of a container must be claims of its pod.
+fn claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.get("claims").as_list().unwrap_or(&[]);
     if list.is_empty() {
         return;
     }
-    let spec = scope.frame.parent;
     let all = spec.map_or(&NULL, |spec| spec.value).get("resourceClaims").and_then(Value::as_list).unwrap_or(&[]);
     // Every error repeats these names.
-    let shown: BTreeSet<&str> = all.iter().take(32).filter_map(|claim| claim.get("name")?.as_str()).collect();
+    let shown: BTreeSet<&str> =
+        all.iter().take(32).map(|claim| crate::text(claim, "name")).filter(|name| !name.is_empty()).collect();
     let mut with_request = BTreeSet::new();
     let path = scope.path.field("claims");
     let mut seen: BTreeSet<String> = BTreeSet::new();
@@ -217,16 +215,19 @@ fn claims(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let (name, request) = (text("name"), text("request"));
         if name.is_empty() {
             errors.push(FieldError::required(place.clone(), ""));
-        } else {
-            let key = if request.is_empty() { name.to_string() } else { format!("{name}/{request}") };
-            let overlaps = request.is_empty() && with_request.contains(name);
-            if seen.contains(name) || overlaps {
-                errors.push(FieldError::duplicate(place.clone(), name));
-            } else if !seen.insert(key.clone()) {
-                errors.push(FieldError::duplicate(place.clone(), key));
-            } else if !request.is_empty() {
-                with_request.insert(name);
-            }
+            continue;
+        }
+        for why in formats::dns1123_label(request).into_iter().filter(|_| !request.is_empty()) {
+            errors.push(FieldError::invalid(path.index(index).child("request"), request, why));
+        }
+        let key = if request.is_empty() { name.to_string() } else { format!("{name}/{request}") };
+        let overlaps = request.is_empty() && with_request.contains(name);
+        if seen.contains(name) || overlaps {
+            errors.push(FieldError::duplicate(place.clone(), name));
+        } else if !seen.insert(key.clone()) {
+            errors.push(FieldError::duplicate(place.clone(), key));
+        } else if !request.is_empty() {
+            with_request.insert(name);
         }
         if spec.and_then(|spec| spec.named(&["resourceClaims"], name)).is_none_or(|claim| claim.get("name").is_none()) {
             let mut detail = String::from("must be one of the names in pod.spec.resourceClaims");
@@ -241,4 +242,45 @@ fn claims(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError { path: place, reason: Reason::NotFound, value, detail });
         }
     }
+}
+
+/// Applied to a pod's `overhead`, which is validated like the limits of a container.
+pub fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let limits = knarr_value::value!({"limits": (scope.value.clone())});
+    check_limits(&Scope { value: &limits, old: None, ..*scope }, errors);
+}
+
+/// Applied to the resources of a pod: its containers must fit into them. `$` is the PodSpec.
+pub fn within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let spec = scope.frame.value;
+    let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(quantity);
+    for which in ["requests", "limits"] {
+        // The sum of limits may exceed the pod's, unless the resource cannot be shared.
+        let sums = sum_of(spec, which).into_iter().filter(|(name, _)| which == "requests" || name.starts_with(HUGE));
+        for (name, sum) in sums {
+            let Some(total) = of_pod(which, &name).filter(|total| sum > *total) else { continue };
+            let detail = format!("must be greater than or equal to aggregate container {which} of {}", sum.canonical());
+            errors.push(FieldError::invalid(scope.path.field(which).key(&name).text(), total.canonical(), detail));
+        }
+    }
+    let containers = scope.path.field("containers");
+    for (index, container) in crate::list(spec, "containers").iter().enumerate() {
+        for (name, limit) in knarr_pod::resources::amounts(container, "limits") {
+            let Some(total) = of_pod("limits", name).filter(|total| limit > *total) else { continue };
+            let detail = format!("must be less than or equal to pod limits of {}", total.canonical());
+            errors.push(FieldError::invalid(
+                containers.index(index).key(name).child("limits"),
+                limit.canonical(),
+                detail,
+            ));
+        }
+    }
+}
+
+/// The total `requests` or `limits` of a PodSpec's containers.
+pub fn sum_of(spec: &Value, which: &str) -> BTreeMap<Str, Quantity> {
+    let of = |container: &Value| {
+        Quantities(knarr_pod::resources::amounts(container, which).map(|(name, one)| (name.into(), one)).collect())
+    };
+    together(spec, of).0
 }

@@ -117,7 +117,28 @@ pub fn min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 pub fn os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.text("name") {
         "linux" | "windows" => {}
-        "" => errors.push(FieldError::required(scope.path.child("name"), "cannot be empty")),
+        "" => errors.push(FieldError::required(scope.path.child("name"), "")),
         other => errors.push(FieldError::not_supported(scope.path.text(), other, &["linux", "windows"])),
+    }
+}
+
+/// Applied to the name of a sysctl: it must not belong to a namespace that the pod shares with the host. `$$` is the
+/// PodSpec.
+pub fn host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const OF_IPC: [&str; 10] =
+        ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
+    let given = scope.value.as_str().unwrap_or("");
+    let name = given.replace('/', ".");
+    let field = if name.starts_with("net.") {
+        "hostNetwork"
+    } else if name.starts_with("fs.mqueue.") || name.strip_prefix("kernel.").is_some_and(|rest| OF_IPC.contains(&rest))
+    {
+        "hostIPC"
+    } else {
+        return;
+    };
+    if scope.frame.parent.and_then(|spec| spec.value.get(field)?.as_bool()) == Some(true) {
+        let detail = format!("may not be specified when '{field}' is true");
+        errors.push(FieldError::invalid(scope.path.text(), given, detail));
     }
 }

@@ -1,8 +1,12 @@
 //! The parts of a pod's status that the server sets: the initial status, and what a kubelet cannot change.
 
+use std::collections::BTreeMap;
+
 use knarr_schema::prepare::put;
 use knarr_schema::rules::NULL;
 use knarr_value::{Map, Value, value};
+
+use crate::{list, text};
 
 /// A new pod is Pending and has its QoS class. With scheduling gates, it also has the condition that it is not
 /// scheduled.
@@ -34,6 +38,30 @@ pub fn update(pod: &mut Value, old: Option<&Value>) {
         put(pod, &["status".into(), "qosClass".into()], Value::from(class));
     }
     addresses(pod);
+    if let Some(status) = pod.get_mut("status") {
+        super::gated::drop_status_fields(status);
+        keep_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
+    }
+}
+
+/// A client that does not know `observedGeneration` omits it, in the status and in its conditions.
+fn keep_generations(status: &mut Value, old: &Value) {
+    const FIELD: &str = "observedGeneration";
+    let keep = |new: &mut Value, old: &Value| {
+        if let (None, Some(generation)) = (new.get(FIELD), old.get(FIELD)) {
+            new.set_path(&[FIELD], generation.clone());
+        }
+    };
+    keep(status, old);
+    let mut stored: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
+    for condition in list(old, "conditions").iter().rev() {
+        stored.entry(text(condition, "type")).or_default().push(condition);
+    }
+    for condition in status.get_mut("conditions").and_then(Value::as_list_mut).into_iter().flatten() {
+        if let Some(old) = stored.get_mut(text(condition, "type")).and_then(Vec::pop) {
+            keep(condition, old);
+        }
+    }
 }
 
 /// Synchronizes podIP and podIPs: if they differ, podIP is used; if only one is set, the other is derived (core v1's

@@ -19,10 +19,6 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         for message in formats::dns1123_subdomain(node) {
             errors.push(FieldError::invalid(path.child("nominatedNodeName"), node, message));
         }
-        if !text(spec, "nodeName").is_empty() {
-            let detail = "may not be set on pods that are already bound to a node";
-            errors.push(FieldError::forbidden(path.child("nominatedNodeName"), detail));
-        }
     }
     if now.get("observedGeneration").and_then(Value::as_i64).is_some_and(|n| n < 0) {
         let value = now.get("observedGeneration").cloned().unwrap_or_default();
@@ -96,6 +92,9 @@ fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: Kind) -
 fn addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let ips: Vec<&str> = list(status, list_field).iter().map(|ip| text(ip, "ip")).collect();
     let place = path.field(list_field);
+    if ips.first().is_some_and(|first| *first != text(status, single)) {
+        errors.push(FieldError::invalid(place.index(0).child("ip"), ips[0], format!("must be equal to `{single}`")));
+    }
     let before = errors.len();
     for (index, ip) in ips.iter().enumerate() {
         if formats::parse_ip_sloppy(ip).is_none() {
@@ -110,9 +109,5 @@ fn addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, er
     if ips.len() > 2 || (ips.len() == 2 && sixes != 1) {
         let value = status.get(list_field).cloned().unwrap_or_default();
         errors.push(FieldError::invalid(place.text(), value, "may specify no more than one IP for each IP family"));
-    }
-    if ips.first().is_some_and(|first| *first != text(status, single)) {
-        let detail = format!("must be equal to `{single}`");
-        errors.push(FieldError::invalid(place.index(0).child("ip"), ips[0], detail));
     }
 }

@@ -91,8 +91,10 @@ fn gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldErro
     let known = crate::by_field(list(old, "schedulingGates"), "name");
     for (index, gate) in list(new, "schedulingGates").iter().enumerate() {
         if !known.contains_key(gate.str_at(&["name"])) {
-            let path = scope.path.field("schedulingGates").index(index).text();
-            errors.push(FieldError::forbidden(path, "only deletion is allowed, but found new scheduling gate"));
+            let path = scope.path.field("schedulingGates").index(index).child("name");
+            let detail =
+                format!("only deletion is allowed, but found new scheduling gate '{}'", gate.str_at(&["name"]));
+            errors.push(FieldError::forbidden(path, detail));
         }
     }
 }
@@ -116,6 +118,7 @@ fn munge(new: &Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldErro
     }
     if !list(old, "schedulingGates").is_empty() {
         gated_selector(&mut out, old, scope, errors);
+        gated_affinity(&mut out, old, scope, errors);
     }
     out
 }
@@ -128,10 +131,46 @@ fn gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut 
     }
     let kept = was.as_map().is_none_or(|was| was.iter().all(|(key, value)| now.get(key) == Some(value)));
     if !kept {
-        let detail = "only additions are allowed (no mutations or deletions)";
+        let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         errors.push(FieldError::invalid(scope.path.child("nodeSelector"), now.clone(), detail));
     }
     put(out, "nodeSelector", old.get("nodeSelector"));
+}
+
+/// The node affinity of a gated pod may change, as long as it allows no more nodes than before.
+fn gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const TERMS: [&str; 4] =
+        ["affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms"];
+    let stored = old.path(&TERMS[..2]);
+    if out.path(&TERMS[..2]) == stored {
+        return;
+    }
+    let [now, was] = [&*out, old].map(|spec| spec.path(&TERMS).and_then(Value::as_list).unwrap_or(&[]));
+    let name = TERMS.join(".");
+    let path = scope.path.field(&name);
+    if !was.is_empty() && now.len() != was.len() {
+        let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
+        errors.push(FieldError::invalid(path.text(), out.path(&TERMS).cloned().unwrap_or_default(), detail));
+    } else {
+        for (index, (now, _)) in now.iter().zip(was).enumerate().filter(|(_, (now, was))| !narrows(now, was)) {
+            let detail = "only additions are allowed (no mutations or deletions)";
+            errors.push(FieldError::invalid(path.index(index).text(), now.clone(), detail));
+        }
+    }
+    match stored {
+        Some(stored) => out.set_path(&TERMS[..2], stored.clone()),
+        None => drop(out.remove_path(&TERMS[..2])),
+    }
+    if old.get("affinity").is_none() && out.get("affinity").is_some_and(Value::is_empty) {
+        put(out, "affinity", None);
+    }
+}
+
+/// Whether a term begins with the requirements of the old one. An empty term matches no node, so it must stay empty.
+fn narrows(new: &Value, old: &Value) -> bool {
+    let lists = ["matchExpressions", "matchFields"].map(|field| (list(new, field), list(old, field)));
+    let was_empty = lists.iter().all(|(_, old)| old.is_empty());
+    lists.iter().all(|(new, old)| new.starts_with(old) && (!was_empty || new.is_empty()))
 }
 
 pub fn put(value: &mut Value, field: &str, new: Option<&Value>) {

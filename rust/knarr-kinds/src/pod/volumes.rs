@@ -94,7 +94,7 @@ fn recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec<FieldErr
     if mount.get("readOnly").and_then(Value::as_bool) != Some(true) {
         errors.push(FieldError::forbidden(path.text(), "may only be specified when readOnly is true"));
     }
-    if !matches!(text(mount, "mountPropagation"), "" | "None") {
+    if mount.get("mountPropagation").is_some_and(|mode| mode.as_str() != Some("None")) {
         let detail = "may only be specified when mountPropagation is None or not specified";
         errors.push(FieldError::forbidden(path.text(), detail));
     }
@@ -112,7 +112,7 @@ pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if name.is_empty() {
             errors.push(FieldError::required(place.child("name"), ""));
         }
-        if !names.insert(name) {
+        if !name.is_empty() && !names.insert(name) {
             errors.push(FieldError::invalid(place.child("name"), name, "must be unique"));
         }
         match volume {
@@ -129,8 +129,8 @@ pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if !path.is_empty() && !paths.insert(path) {
             errors.push(FieldError::invalid(place.child("devicePath"), path, "must be unique"));
         }
-        if !path.is_empty() {
-            messages("noBacksteps", path, place.child("devicePath"), errors);
+        if path.split('/').any(|part| part == "..") {
+            errors.push(FieldError::invalid(place.child("devicePath"), path, "can not contain backsteps ('..')"));
         }
         if mount_names.contains_key(name) {
             errors.push(FieldError::invalid(place.child("name"), name, "must not already exist in volumeMounts"));
@@ -203,6 +203,30 @@ pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             if !seen.insert(path) {
                 errors.push(FieldError::invalid(scope.path.text(), path, "conflicting duplicate paths"));
             }
+        }
+    }
+}
+
+/// Applied to a Pod: the claim of an ephemeral volume is called `POD-VOLUME`. That must be a valid name, and no other
+/// volume may use it.
+pub fn ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let (pod, volumes) = (scope.value.str_at(&["metadata", "name"]), list(scope.get("spec"), "volumes"));
+    let claim_of = |volume: &Value| volume.get("ephemeral").map(|_| format!("{pod}-{}", text(volume, "name")));
+    let claims: BTreeSet<String> = volumes.iter().filter_map(claim_of).collect();
+    if pod.is_empty() || claims.is_empty() {
+        return;
+    }
+    let path = scope.path.field("spec.volumes");
+    for (index, volume) in volumes.iter().enumerate() {
+        let (place, name) = (path.index(index), text(volume, "name"));
+        if let Some(claim) = claim_of(volume).filter(|_| !name.is_empty()) {
+            let invalid = |why| FieldError::invalid(place.child("name"), name, format!("PVC name {claim:?}: {why}"));
+            errors.extend(formats::dns1123_subdomain(&claim).into_iter().map(invalid));
+        }
+        let used = volume.str_at(&["persistentVolumeClaim", "claimName"]);
+        if claims.contains(used) {
+            let detail = "must not reference a PVC that gets created for an ephemeral volume";
+            errors.push(FieldError::invalid(place.child("persistentVolumeClaim.claimName"), used, detail));
         }
     }
 }

@@ -10,7 +10,9 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::{Quantity, Value};
 use serde::Deserialize;
 
-use crate::{list, text};
+use super::each_container;
+use super::profiles::{self, SECCOMP_CONTAINER, SECCOMP_POD};
+use crate::{addresses, claim, list, text};
 
 /// Node labels that have been replaced by others.
 const NODE_LABELS: &[(&str, &str)] = &[
@@ -36,8 +38,6 @@ const ANNOTATIONS: &[(&str, &str)] = &[
     ("security.alpha.kubernetes.io/unsafe-sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
 ];
 
-const SECCOMP_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
-const SECCOMP_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 
 /// Field, its name in Kubernetes' warning, text.
@@ -122,6 +122,12 @@ pub fn run(scope: &Scope<'_>, lines: &mut Lines) {
         if annotations.get(&key).is_some() && !has_profile(container) {
             say(annotations_path.key(&key).text(), SECCOMP, lines);
         }
+        // A pod gets the field from the annotation. In a template, the field was given deliberately.
+        let given = scope.value.get("status").is_none() && profiles::of(container, profiles::APPARMOR_FIELD).is_some();
+        if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
+            let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+            say(annotations_path.key(&key).text(), words, lines);
+        }
         let (resources, place) = (container.get("resources").unwrap_or(&NULL), path.field("resources"));
         for (name, which) in WHOLE_BYTES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
             fractional(resources.get(which).unwrap_or(&NULL), name, &place.field(which), lines);
@@ -134,20 +140,17 @@ pub fn run(scope: &Scope<'_>, lines: &mut Lines) {
         say(spec_path.child("terminationGracePeriodSeconds"), words, lines);
     }
     pod_affinity(spec, &spec_path, lines);
+    let (dns, aliases) = (spec_path.field("dnsConfig"), spec_path.field("hostAliases"));
+    for (index, server) in list(spec.get("dnsConfig").unwrap_or(&NULL), "nameservers").iter().enumerate() {
+        addresses::warn_about_ip(server.as_str().unwrap_or(""), &dns.field("nameservers").index(index), lines);
+    }
+    for (index, alias) in list(spec, "hostAliases").iter().enumerate() {
+        addresses::warn_about_ip(text(alias, "ip"), &aliases.index(index).field("ip"), lines);
+    }
 }
 
 fn has_profile(of: &Value) -> bool {
     of.get("securityContext").is_some_and(|context| has(context, "seccompProfile"))
-}
-
-/// Init containers, containers, ephemeral ones, in Kubernetes' order.
-fn each_container(spec: &Value, path: &Path<'_>, see: &mut dyn FnMut(&Value, &Path<'_>)) {
-    for field in ["initContainers", "containers", "ephemeralContainers"] {
-        let place = path.field(field);
-        for (index, container) in list(spec, field).iter().enumerate() {
-            see(container, &place.index(index));
-        }
-    }
 }
 
 fn node_selection(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
@@ -179,6 +182,11 @@ fn node_selection(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
         }
         null_selector(constraint, &constraints.index(index), lines);
     }
+}
+
+/// Applied to a NodeSelectorTerm whose values have been validated.
+pub fn required_node_term(scope: &Scope<'_>, lines: &mut Lines) {
+    node_term(scope.value, false, scope.path, lines);
 }
 
 fn node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut Lines) {
@@ -325,6 +333,10 @@ fn volumes(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
     for (index, volume) in list(spec, "volumes").iter().enumerate() {
         for (_, shown, words) in VOLUMES.iter().filter(|(field, ..)| has(volume, field)) {
             say(place.index(index).child(shown), *words, lines);
+        }
+        if let Some(spec) = volume.path(&["ephemeral", "volumeClaimTemplate", "spec"]) {
+            let place = place.index(index);
+            claim::warn_about_fractions(spec, &place.field("ephemeral.volumeClaimTemplate.spec"), lines);
         }
     }
     for volume in list(spec, "volumes") {

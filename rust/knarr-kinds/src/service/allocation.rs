@@ -20,6 +20,7 @@ use crate::service_cidr;
 
 /// Number of random attempts before the range is searched from its start.
 const DRAWS: usize = 32;
+const TAKEN: &str = "provided port is already allocated";
 
 /// Allocates the addresses and ports of Services.
 #[derive(Deserialize)]
@@ -55,7 +56,12 @@ fn kind_of(service: &Value) -> &str {
     }
 }
 
-fn needs_node_ports(service: &Value) -> bool {
+pub fn may_have_node_ports(service: &Value) -> bool {
+    matches!(kind_of(service), "NodePort" | "LoadBalancer")
+}
+
+/// Whether a port without a node port gets one.
+pub fn needs_node_ports(service: &Value) -> bool {
     match kind_of(service) {
         "NodePort" => true,
         "LoadBalancer" => {
@@ -66,7 +72,7 @@ fn needs_node_ports(service: &Value) -> bool {
 }
 
 /// Whether a load balancer checks each node for endpoints, on a separate port.
-fn needs_health_check(service: &Value) -> bool {
+pub fn needs_health_check(service: &Value) -> bool {
     kind_of(service) == "LoadBalancer" && service.str_at(&["spec", "externalTrafficPolicy"]) == "Local"
 }
 
@@ -74,11 +80,11 @@ fn health_check(service: &Value) -> i64 {
     service.path(&["spec", "healthCheckNodePort"]).and_then(Value::as_i64).unwrap_or(0)
 }
 
-fn ports(service: &Value) -> &[Value] {
+pub fn ports(service: &Value) -> &[Value] {
     service.path(&["spec", "ports"]).and_then(Value::as_list).unwrap_or(&[])
 }
 
-fn node_port(port: &Value) -> i64 {
+pub fn node_port(port: &Value) -> i64 {
     port.get("nodePort").and_then(Value::as_i64).unwrap_or(0)
 }
 
@@ -116,7 +122,7 @@ impl Behavior for Services {
         if kind_of(new) != "ExternalName" {
             work.address(new)?;
         }
-        if needs_node_ports(new) {
+        if may_have_node_ports(new) {
             work.ports(new)?;
         }
         if needs_health_check(new) {
@@ -147,13 +153,10 @@ impl Work<'_> {
     }
 
     fn address(&mut self, service: &mut Value) -> Result<(), Refusal> {
-        let asked = match service.str_at(&["spec", "clusterIP"]) {
-            "" => {
-                service.path(&["spec", "clusterIPs"]).and_then(|list| list.as_list()?.first()?.as_str()).unwrap_or("")
-            }
-            asked => asked,
-        };
-        let asked = asked.to_owned();
+        let asked = service.str_at(&["spec", "clusterIP"]).to_owned();
+        if asked.is_empty() && service.path(&["spec", "clusterIPs"]).is_some_and(|all| !all.is_empty()) {
+            return Ok(()); // validation rejects it later
+        }
         // A headless Service without a selector may have endpoints of any family (defaultOnWriteFamilies).
         let any = asked == "None" && service.path(&["spec", "selector"]).is_none_or(Value::is_empty);
         if !any {
@@ -187,13 +190,18 @@ impl Work<'_> {
         if service.path(&["spec", "clusterIPs"]).is_none_or(Value::is_empty) {
             service.set_path(&["spec", "clusterIPs"], value!([(given.as_str())]));
         }
-        if service.path(&["spec", "ipFamilies"]).is_none_or(Value::is_empty) {
-            let families = if any { value!(["IPv4", "IPv6"]) } else { value!(["IPv4"]) };
-            service.set_path(&["spec", "ipFamilies"], families);
-        }
-        if service.str_at(&["spec", "ipFamilyPolicy"]).is_empty() {
+        if service.path(&["spec", "ipFamilyPolicy"]).is_none() {
             service.set_path(&["spec", "ipFamilyPolicy"], if any { "RequireDualStack" } else { "SingleStack" });
         }
+        let both = any && matches!(service.str_at(&["spec", "ipFamilyPolicy"]), "PreferDualStack" | "RequireDualStack");
+        let families = match service.path(&["spec", "ipFamilies"]).and_then(Value::as_list).unwrap_or(&[]) {
+            [] if !both => value!(["IPv4"]),
+            [] => value!(["IPv4", "IPv6"]),
+            [one] if both && one.as_str() == Some("IPv4") => value!(["IPv4", "IPv6"]),
+            [one] if both && one.as_str() == Some("IPv6") => value!(["IPv6", "IPv4"]),
+            _ => return Ok(()),
+        };
+        service.set_path(&["spec", "ipFamilies"], families);
         Ok(())
     }
 
@@ -221,7 +229,6 @@ impl Work<'_> {
     }
 
     fn ports(&mut self, service: &mut Value) -> Result<(), Refusal> {
-        let (first, last) = self.of.node_ports;
         let mut errors = Vec::new();
         let mut listed: Vec<Value> = ports(service).to_vec();
         for (index, port) in listed.iter().enumerate() {
@@ -231,18 +238,19 @@ impl Work<'_> {
                 continue;
             }
             let path = format!("spec.ports[{index}].nodePort");
-            if asked < i64::from(first) || asked > i64::from(last) {
-                let why =
-                    format!("provided port is not in the valid range. The range of valid ports is {first}-{last}");
+            if let Some(why) = self.out_of_range(asked) {
                 errors.push(FieldError::invalid(path, asked, why));
             } else if self.is_taken(&key) {
-                errors.push(FieldError::invalid(path, asked, "provided port is already allocated"));
+                errors.push(FieldError::invalid(path, asked, TAKEN));
             } else {
                 self.claims.take.insert(key);
             }
         }
         if !errors.is_empty() {
             return Err(Refusal::Invalid(errors));
+        }
+        if !needs_node_ports(service) {
+            return Ok(());
         }
         // Ports with the same number and different protocols share a node port, just like they share an address.
         for index in 0..listed.len() {
@@ -266,6 +274,12 @@ impl Work<'_> {
         Ok(())
     }
 
+    fn out_of_range(&self, port: i64) -> Option<String> {
+        let (first, last) = self.of.node_ports;
+        (port < i64::from(first) || port > i64::from(last))
+            .then(|| format!("provided port is not in the valid range. The range of valid ports is {first}-{last}"))
+    }
+
     fn health_check(&mut self, service: &mut Value) -> Result<(), Refusal> {
         let asked = health_check(service);
         let key = port_key(asked);
@@ -273,10 +287,10 @@ impl Work<'_> {
             let port = self.free_port()?;
             service.set_path(&["spec", "healthCheckNodePort"], port);
         } else if !self.has.contains(&key) {
-            if self.is_taken(&key) {
-                return Err(Refusal::Failed(format!(
-                    "failed to allocate requested HealthCheck NodePort {asked}: provided port is already allocated"
-                )));
+            let why = self.out_of_range(asked).or_else(|| self.is_taken(&key).then(|| TAKEN.to_owned()));
+            if let Some(why) = why {
+                let message = format!("failed to allocate requested HealthCheck NodePort {asked}: {why}");
+                return Err(Refusal::Failed(message));
             }
             self.claims.take.insert(key);
         }

@@ -22,6 +22,7 @@ pub const NATIVES: Natives = Natives {
         ("externalName", Rule::Plain(rules::external_name)),
         ("servicePortTwice", Rule::Plain(rules::port_twice)),
         ("sourceRanges", Rule::Plain(rules::source_ranges)),
+        ("sourceRangeList", Rule::Plain(rules::source_range_list)),
         ("serviceWarnings", Rule::Plain(rules::warnings)),
     ],
     steps: &[("serviceType", prepare::changed_type), ("serviceClusterIPs", prepare::cluster_ips)],

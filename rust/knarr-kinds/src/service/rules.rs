@@ -70,6 +70,10 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             bad = true;
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
+        } else if !known.contains(ip) && !crate::addresses::is_standard(ip) {
+            // Kubernetes only warns. Such an address would bypass the allocator, so two Services could share it.
+            let detail = "must not have leading 0s, or be an IPv4-mapped IPv6 address";
+            errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
         }
     }
     if ips.len() > 2 {
@@ -83,11 +87,15 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let detail = "may specify no more than one IP for each IP family";
         errors.push(FieldError::invalid(list.text(), shown, detail));
     }
+    if text(spec, "ipFamilyPolicy") == "SingleStack" && families.len() == 2 && seen_families.len() == 2 {
+        let detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
+        errors.push(FieldError::invalid(scope.path.child("ipFamilyPolicy"), "SingleStack", detail));
+    }
     if headless(&ips) {
         return;
     }
     for (index, (ip, family)) in ips.iter().zip(&families).enumerate() {
-        if (*family == "IPv4") == ip.contains(':') {
+        if *family == (if ip.contains(':') { "IPv4" } else { "IPv6" }) {
             let detail = format!("expected an {family} value as indicated by `ipFamilies[{index}]`");
             errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
         }
@@ -137,9 +145,10 @@ pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(place.child("ip"), ip, detail));
         }
-        if !mode.is_empty() && ip.is_empty() {
+        let has_mode = point.get("ipMode").is_some();
+        if has_mode && ip.is_empty() {
             errors.push(FieldError::forbidden(place.child("ipMode"), "may not be specified when `ip` is not set"));
-        } else if !matches!(mode, "" | "Proxy" | "VIP") {
+        } else if has_mode && !matches!(mode, "Proxy" | "VIP") {
             errors.push(FieldError::not_supported(place.child("ipMode"), mode, &["Proxy", "VIP"]));
         }
         if host.is_empty() {
@@ -219,6 +228,16 @@ pub fn source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let range = range.trim();
         for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
             errors.push(FieldError::invalid(path.index(index).text(), range, message));
+        }
+    }
+}
+
+/// Applied to the annotation that preceded `loadBalancerSourceRanges`: ranges, separated by commas.
+pub fn source_range_list(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let ranges = scope.value.as_str().unwrap_or("").trim();
+    for range in ranges.split(',').map(str::trim).filter(|_| !ranges.is_empty()) {
+        for message in formats::by_name("cidr").map(|f| f(range)).unwrap_or_default() {
+            errors.push(FieldError::invalid(scope.path.text(), range, message));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! `at`: applies rules to children: `spec.containers[*].name`, `data{*}` (each value), `data{key}` (each key).
+//! `at`: applies rules to children: `spec.containers[*].name`, `data{*}` (each value), `data{key}` (each key),
+//! `labels[example.com/a]` (the value of one key).
 
 use super::{Builder, Node, Scope};
 use crate::error::{CompileError, FieldError};
@@ -17,6 +18,8 @@ pub enum Step {
     Field(Str),
     /// A field with a different name in errors, as Kubernetes has in some places.
     Named(Str, Str),
+    /// The value of one key of a map.
+    Key(Str),
     /// Each item of a list.
     Each,
     /// Each value of a map.
@@ -29,7 +32,7 @@ impl Step {
     /// Parses `a.b[*].c{*}`. Errors: an empty name, an unknown bracket.
     pub fn parse_all(at: &str, path: &str) -> Result<Vec<Step>, CompileError> {
         let mut steps = Vec::new();
-        for part in path.split('.') {
+        for part in parts(path) {
             let end = part.find(['[', '{']).unwrap_or(part.len());
             let (name, mut rest) = part.split_at(end);
             if !name.is_empty() {
@@ -44,6 +47,8 @@ impl Step {
                     (Step::Values, 3)
                 } else if rest.starts_with("{key}") {
                     (Step::Keys, 5)
+                } else if let Some((key, _)) = rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+                    (Step::Key(Str::from(key)), key.len() + 2)
                 } else {
                     return Err(CompileError::new(at, format!("{path:?}: what is {rest:?}?")));
                 };
@@ -53,6 +58,15 @@ impl Step {
         }
         Ok(steps)
     }
+}
+
+/// Splits a path at the dots that are not within brackets.
+fn parts(path: &str) -> impl Iterator<Item = &str> {
+    let mut inside = false;
+    path.split(move |c| {
+        inside = (inside || c == '[') && c != ']';
+        c == '.' && !inside
+    })
 }
 
 impl At {
@@ -89,6 +103,11 @@ fn descend(steps: &[Step], then: &[Node], scope: &Scope<'_>, errors: &mut Vec<Fi
             let path = scope.path.field(shown);
             let old = scope.old.map(|old| old.get(name).unwrap_or(&super::NULL));
             descend(rest, then, &Scope { value: scope.get(name), old, path: &path, ..*scope }, errors);
+        }
+        Step::Key(key) => {
+            let path = scope.path.key(key);
+            let old = scope.old.map(|old| old.get(key).unwrap_or(&super::NULL));
+            descend(rest, then, &Scope { value: scope.get(key), old, path: &path, ..*scope }, errors);
         }
         Step::Each => {
             for (index, value) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {

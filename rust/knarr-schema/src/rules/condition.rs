@@ -1,8 +1,10 @@
 //! The conditions of `when`, and places, which refer to other values in the object.
 //!
 //! A place is a dotted path from the current value. `$` starts at the root of the current group, `$$` at the root of
-//! its caller, and so on. The prefix `old:` refers to the old object. `.` is the value itself.
+//! its caller, and so on. The prefix `old:` refers to the old object. `.` is the value itself. A key with dots
+//! is written in brackets: `labels[example.com/a]`.
 
+use super::at::Step;
 use super::immutable::same;
 use super::scope::{Frame, NULL, Scope, is_unset};
 use crate::doc::constant;
@@ -27,10 +29,12 @@ impl Place {
         let path = text.trim_start_matches('$');
         let dollars = text.len() - path.len();
         let path = path.strip_prefix('.').unwrap_or(path);
-        let steps: Vec<Str> = if path.is_empty() { Vec::new() } else { path.split('.').map(Str::from).collect() };
-        if steps.iter().any(|s| s.is_empty()) {
-            return Err(CompileError::new(at, format!("{text:?} has an empty step")));
-        }
+        let named = |step| match step {
+            Step::Field(name) | Step::Key(name) => Ok(name),
+            _ => Err(CompileError::new(at, format!("{text:?} names more than one value"))),
+        };
+        let steps = if path.is_empty() { Vec::new() } else { Step::parse_all(at, path)? };
+        let steps = steps.into_iter().map(named).collect::<Result<_, _>>()?;
         Ok(Self { old, up: dollars.checked_sub(1), steps })
     }
 

@@ -23,6 +23,7 @@ pub mod meta;
 mod native;
 mod quantity;
 mod range;
+mod ratchet;
 mod reference;
 mod required;
 pub mod scope;
@@ -82,6 +83,7 @@ pub enum Node {
     Immutable(immutable::Immutable),
     EachNew(each_new::EachNew),
     Altered(altered::Altered),
+    Ratchet(ratchet::Ratchet),
     Native(native::Native),
 }
 
@@ -107,6 +109,7 @@ impl Node {
             Node::Immutable(node) => node.run(scope, errors),
             Node::EachNew(node) => node.run(scope, errors),
             Node::Altered(node) => node.run(scope, errors),
+            Node::Ratchet(node) => node.run(scope, errors),
             Node::Native(node) => node.run(scope, errors),
         }
     }
@@ -164,6 +167,7 @@ impl<'d> Builder<'d> {
             "immutable" => Node::Immutable(read(at, doc)?),
             "eachNew" => Node::EachNew(each_new::EachNew::build(at, doc, self)?),
             "altered" => Node::Altered(altered::Altered::build(at, doc, self)?),
+            "ratchet" => Node::Ratchet(ratchet::Ratchet::build(at, doc, self)?),
             "native" => Node::Native(native::Native::build(at, doc, self.library)?),
             "" => return Err(CompileError::new(at, "a node needs a `rule`")),
             other => return Err(CompileError::new(at, format!("no rule is called {other}"))),

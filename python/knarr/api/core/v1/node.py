@@ -2,7 +2,23 @@
 
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, TypeRules, copy, steps
 from knarr.declare.kind import status
-from knarr.declare.rules import at, each_new, first, immutable, meta_create, meta_update, native, text, unique
+from knarr.declare.rules import (
+    all_of,
+    at,
+    each_new,
+    fail,
+    first,
+    immutable,
+    is_set,
+    is_unset,
+    less,
+    meta_create,
+    meta_update,
+    native,
+    text,
+    unique,
+    when,
+)
 
 from ..._shared.scheduling import TAINT
 
@@ -13,6 +29,15 @@ _AMOUNTS = at("status", at("capacity", native("resourceAmounts")), at("allocatab
 _CIDRS = first(each_new(text("cidr", empty=True)), native("nodeRanges"))
 _CIDR_ONCE = immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True)
 _ALIGN_CIDRS = steps.native("nodeRanges")
+# Kubernetes has removed the feature that these fields configured.
+_DROP_CONFIG = tuple(
+    steps.clear(path, when=is_unset(f"old:{path}", pointer=True)) for path in ("spec.configSource", "status.config")
+)
+_SWAP = "$.status.nodeInfo.swap.capacity"
+_HAS_SWAP = when(
+    all_of(is_set(_SWAP, pointer=True), less(_SWAP, 1)),
+    fail("invalid", "must be greater than zero", report="metadata.nodeSwapStatus.capacity", value_at=_SWAP),
+)
 _UPDATE = (
     meta_update(),
     _AMOUNTS,
@@ -42,13 +67,20 @@ KIND = Kind(
         meta_create("dns1123Subdomain", namespaced=False),
         _TAINTS,
         _AMOUNTS,
+        _HAS_SWAP,
         at("spec.podCIDRs", _CIDRS),
     ),
     update=_UPDATE,
+    warnings=(
+        at("spec.configSource", when(is_set(pointer=True), fail("invalid", "the feature is removed"))),
+        at("spec.externalID", when(is_set(), fail("invalid", "this field is deprecated, and is unused by Kubernetes"))),
+        at("spec.podCIDRs[*]", native("cidrWarnings")),
+    ),
     behavior="node",
     # A new node may include its status, because kubelets register with theirs.
-    prepare_create=(_ALIGN_CIDRS,),
-    prepare_update=(steps.keep("status"), _ALIGN_CIDRS),
+    prepare_create=(_ALIGN_CIDRS, *_DROP_CONFIG),
+    prepare_update=(steps.keep("status"), _ALIGN_CIDRS, *_DROP_CONFIG),
+    prepare_status=_DROP_CONFIG,
     subresources=(status(*_UPDATE), Subresource("proxy", cold=True)),
     selectable=(Selectable("spec.unschedulable", default="false"),),
     columns=(

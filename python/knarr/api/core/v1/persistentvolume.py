@@ -1,7 +1,7 @@
 """PersistentVolume: a piece of storage, which can be bound to one claim."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to, steps
-from knarr.declare.json import Nodes
+from knarr.declare.json import Node
 from knarr.declare.kind import status
 from knarr.declare.rules import (
     all_of,
@@ -9,6 +9,7 @@ from knarr.declare.rules import (
     apply,
     at,
     fail,
+    forbidden_pointer,
     is_set,
     is_unset,
     is_value,
@@ -17,44 +18,17 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
+    one_of_pointer,
+    ratchet,
     required,
     same,
     text,
-    union,
     when,
 )
 
+from ..._shared.claim import CLASS_ANNOTATION_WARNING
+from ..._shared.persistent_sources import MEMBERS, ONE_SOURCE, SOURCE_DEFAULTS
 from ..._shared.scheduling import NODE_SELECTOR
-from ..._shared.volume import AZURE_DISK, HOST_PATH, SOURCES, filled
-
-#: Sources that pods can name themselves, and with the same rules here.
-_SHARED = (
-    "hostPath",
-    "awsElasticBlockStore",
-    "glusterfs",
-    "flocker",
-    "nfs",
-    "rbd",
-    "quobyte",
-    "cephfs",
-    "iscsi",
-    "cinder",
-    "fc",
-    "flexVolume",
-    "azureFile",
-    "vsphereVolume",
-    "photonPersistentDisk",
-    "portworxVolume",
-    "azureDisk",
-    "scaleIO",
-)
-
-_MEMBERS: dict[str, Nodes] = {field: SOURCES[field] for field in _SHARED} | {
-    "gcePersistentDisk": (),  # Kubernetes' errors use another name for it
-    "local": (at("path", required(), text("noBacksteps")),),
-    "storageos": (),
-    "csi": (at("driver", native("driverName")), at("volumeHandle", required())),
-}
 
 PERSISTENT_VOLUME_SPEC = TypeRules(
     "PersistentVolumeSpec",
@@ -75,21 +49,10 @@ PERSISTENT_VOLUME_SPEC = TypeRules(
                 ),
             ),
         ),
-        union(_MEMBERS, many="may not specify more than 1 volume type", none="must specify a volume type"),
-        at("gcePersistentDisk", when(is_set(pointer=True), *SOURCES["gcePersistentDisk"]), report="persistentDisk"),
-        when(
-            all_of(is_set("local", pointer=True), is_unset("nodeAffinity", pointer=True)),
-            at("nodeAffinity", fail("required", "Local volume requires node affinity")),
-        ),
-        when(
-            all_of(is_value("hostPath.path", "/"), is_value("persistentVolumeReclaimPolicy", "Recycle")),
-            at(
-                "persistentVolumeReclaimPolicy",
-                fail("forbidden", "may not be 'recycle' for a hostPath mount of '/'"),
-            ),
-        ),
+        *ONE_SOURCE,
+        when(is_value("persistentVolumeReclaimPolicy", "Recycle"), native("recycledRoot")),
         at("storageClassName", text("dns1123Subdomain")),
-        at("volumeMode", one_of("Block", "Filesystem", optional=True)),
+        at("volumeMode", one_of_pointer("Block", "Filesystem")),
         at(
             "volumeAttributesClassName",
             when(is_set(pointer=True), required("an empty string is disallowed"), text("dns1123Subdomain")),
@@ -99,27 +62,79 @@ PERSISTENT_VOLUME_SPEC = TypeRules(
             at("csi", fail("required", "has to be specified when using volumeAttributesClassName")),
         ),
     ),
-    uses=(
-        NODE_SELECTOR,
-        HOST_PATH,
-        AZURE_DISK,
-        filled("RBDPersistentVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
-        filled("ISCSIPersistentVolumeSource", iscsiInterface="default"),
-        filled("ScaleIOPersistentVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
+    uses=(NODE_SELECTOR, *SOURCE_DEFAULTS),
+)
+
+_MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
+#: The sources for which that annotation is not allowed.
+_WITHOUT_OPTIONS = ("hostPath", "flocker", "fc", "flexVolume", "portworxVolume", "scaleIO", "local", "storageos", "csi")
+
+_RULES = (
+    at("spec", apply("PersistentVolumeSpec")),
+    when(
+        all_of(
+            is_set(f"metadata.annotations[{_MOUNT_OPTIONS}]", pointer=True),
+            *(is_unset(f"spec.{field}", pointer=True) for field in MEMBERS if field not in _WITHOUT_OPTIONS),
+        ),
+        fail(
+            "forbidden",
+            "may not specify mount options for this volume type",
+            report=f"metadata.annotations.{_MOUNT_OPTIONS}",
+        ),
     ),
 )
 
-_OTHER_SOURCE = any_of(*(not_(same(f"spec.{field}", f"old:spec.{field}")) for field in _MEMBERS))
+_CSI_FIELDS = (
+    "driver", "volumeHandle", "readOnly", "fsType", "volumeAttributes", "controllerPublishSecretRef",
+    "nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef",
+)  # fmt: skip
+
+
+def _changed(path: str) -> Node:
+    return not_(same(path, f"old:{path}"))
+
+
+# The Secret for expansion may be added later, so that a volume from before a driver could expand is not stuck.
+_EXPAND_SECRET = "spec.csi.controllerExpandSecretRef"
+_OTHER_SOURCE = any_of(
+    *(_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),
+    *(_changed(f"spec.csi.{field}") for field in _CSI_FIELDS),
+    all_of(is_set(f"old:{_EXPAND_SECRET}", pointer=True), _changed(_EXPAND_SECRET)),
+)
+
+_REMOVED = {
+    "cephfs": "deprecated in v1.28, non-functional in v1.31+",
+    "glusterfs": "deprecated in v1.25, non-functional in v1.26+",
+    "photonPersistentDisk": "deprecated in v1.11, non-functional in v1.16+",
+    "rbd": "deprecated in v1.28, non-functional in v1.31+",
+    "scaleIO": "deprecated in v1.16, non-functional in v1.22+",
+}
+_RECYCLE = "The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."
+_WARNINGS = (
+    CLASS_ANNOTATION_WARNING,
+    at(
+        f"metadata.annotations[{_MOUNT_OPTIONS}]",
+        forbidden_pointer('deprecated since v1.31; use "mountOptions" attribute instead'),
+    ),
+    at(
+        "spec",
+        at("persistentVolumeReclaimPolicy", when(is_value(".", "Recycle"), fail("invalid", _RECYCLE))),
+        at("nodeAffinity.required.nodeSelectorTerms[*]", native("nodeTermWarnings")),
+        *(at(field, forbidden_pointer(words)) for field, words in _REMOVED.items()),
+        at("storageos", forbidden_pointer("deprecated in v1.22, non-functional in v1.25+"), report="storageOS"),
+    ),
+)
 
 KIND = Kind(
     group="",
     version="v1",
     kind="PersistentVolume",
+    defaults=(set_to("status.phase", "Pending", make=True),),
     types=(PERSISTENT_VOLUME_SPEC,),
-    create=(meta_create(namespaced=False), at("spec", apply("PersistentVolumeSpec"))),
+    create=(meta_create(namespaced=False), *_RULES),
     update=(
         meta_update(),
-        at("spec", apply("PersistentVolumeSpec")),
+        ratchet(*_RULES),
         when(
             _OTHER_SOURCE,
             fail(
@@ -132,19 +147,16 @@ KIND = Kind(
             not_(same("spec.volumeMode", "old:spec.volumeMode")),
             fail("invalid", "field is immutable", report="volumeMode", value_at="spec.volumeMode"),
         ),
-        when(
-            all_of(
-                is_set("old:spec.nodeAffinity", pointer=True),
-                not_(same("spec.nodeAffinity", "old:spec.nodeAffinity")),
-            ),
-            fail(
-                "invalid",
-                "field is immutable, except for updating from beta label to GA",
-                report="nodeAffinity",
-                value_at="spec.nodeAffinity",
+        at("spec.nodeAffinity", native("volumeAffinityUpdate")),
+        at(
+            "spec.volumeAttributesClassName",
+            when(
+                all_of(is_set("old:.", pointer=True), is_unset(pointer=True)),
+                fail("forbidden", "update from non-nil value to nil is forbidden"),
             ),
         ),
     ),
+    warnings=_WARNINGS,
     has_status=True,
     prepare_create=(steps.overwrite("status", {"phase": "Pending"}),),
     subresources=(status(meta_update()),),

@@ -1,22 +1,49 @@
 """PersistentVolumeClaim: a request for storage, which is bound to one PersistentVolume."""
 
-from knarr.declare import AGE, NAME, Column, Kind, steps
+from knarr.declare import AGE, NAME, Column, Kind, set_to, steps
 from knarr.declare.kind import status
-from knarr.declare.rules import apply, at, meta_create, meta_update, native
+from knarr.declare.rules import (
+    all_of,
+    apply,
+    at,
+    fail,
+    is_set,
+    is_value,
+    meta_create,
+    meta_update,
+    native,
+    not_,
+    ratchet,
+    same,
+    when,
+)
 
-from ..._shared.claim import CLAIM_SPEC
+from ..._shared.claim import CLAIM_SPEC, CLASS_ANNOTATION_WARNING
+
+_APPLIED = "is forbidden when status.currentVolumeAttributesClassName is not nil"
+# Attributes that a driver has applied can be replaced, but not taken back.
+_KEEP_ATTRIBUTES = at(
+    "spec.volumeAttributesClassName",
+    when(
+        all_of(is_set("old:$.status.currentVolumeAttributesClassName", pointer=True), not_(same(".", "old:."))),
+        when(is_value(".", None), fail("forbidden", f"update to nil {_APPLIED}")),
+        when(is_value(".", ""), fail("forbidden", f"update to empty string {_APPLIED}")),
+    ),
+)
 
 KIND = Kind(
     group="",
     version="v1",
     kind="PersistentVolumeClaim",
+    defaults=(set_to("status.phase", "Pending", make=True),),
     types=(CLAIM_SPEC,),
     create=(meta_create(), at("spec", apply("PersistentVolumeClaimSpec"))),
-    update=(meta_update(), at("spec", apply("PersistentVolumeClaimSpec")), native("claimUpdate")),
+    update=(meta_update(), at("spec", apply("PersistentVolumeClaimSpec")), native("claimUpdate"), _KEEP_ATTRIBUTES),
+    warnings=(CLASS_ANNOTATION_WARNING, at("spec", native("claimWarnings"))),
     has_status=True,
     prepare_create=(steps.overwrite("status", {"phase": "Pending"}), steps.native("claimSources")),
     prepare_update=(steps.native("claimSources"),),
-    subresources=(status(meta_update()),),
+    subresources=(status(meta_update(), ratchet(at("status", native("claimStatus")))),),
     columns=(
         NAME,
         Column("Status", cell="volume.phase", of="status.phase"),

@@ -7,26 +7,34 @@ from knarr.declare.rules import (
     all_of,
     apply,
     at,
+    between,
     fail,
     forbidden,
+    forbidden_pointer,
     is_set,
     is_unset,
+    is_value,
     less,
     meta_create,
     meta_update,
     native,
+    ratchet,
+    text,
+    text_pointer,
+    unique,
     updating,
     when,
 )
 
 from ..._shared.container import CONTAINER, EPHEMERAL_CONTAINER
 from ..._shared.pod_spec import DROP_GATED, POD_SPEC
+from ..._shared.security import MAX_ID
 
 #: What an update through the subresource may add to a pod's spec.
 _EPHEMERAL = TypeRules(
     "PodSpec.ephemeral",
     rules=(
-        at("ephemeralContainers[*]", apply("Container"), apply("Container.ephemeral")),
+        ratchet(at("ephemeralContainers[*]", apply("Container"), apply("Container.ephemeral"))),
         native("ephemeralContainers"),
     ),
     uses=(CONTAINER, EPHEMERAL_CONTAINER),
@@ -37,6 +45,13 @@ _ANNOTATIONS = native("podAnnotations")
 _SPEC: Nodes = (
     _ANNOTATIONS,
     at("spec", apply("PodSpec")),
+    native("ephemeralClaimNames"),
+    when(
+        all_of(
+            is_set("spec.resourceClaims"), is_set("metadata.annotations[kubernetes.io/config.mirror]", pointer=True)
+        ),
+        at("spec.resourceClaims", fail("forbidden", "static pods do not support resource claims")),
+    ),
     when(
         is_unset("spec.serviceAccountName"),
         at(
@@ -49,6 +64,29 @@ _SPEC: Nodes = (
     ),
     at("spec.containers[*].image", native("trimmed")),
     at("spec.initContainers[*].image", native("trimmed")),
+)
+
+_GENERATION = at("observedGeneration", between(0, detail="must be a non-negative integer"))
+_USER = at(
+    "user.linux",
+    when(
+        is_value("$.spec.os.name", "windows"),
+        forbidden_pointer("cannot be set for a windows pod"),
+        otherwise=[at(field, between(0, MAX_ID)) for field in ("uid", "gid", "supplementalGroups[*]")],
+    ),
+)
+_STATUS = at(
+    "status",
+    at("conditions[*]", _GENERATION, at("type", text("qualifiedName", empty=True), report="Type")),
+    at(
+        "resourceClaimStatuses",
+        unique("name", report="name"),
+        at("[*].resourceClaimName", text_pointer("dns1123Subdomain"), report="name"),
+    ),
+    *(
+        at(f"{field}[*]", _USER)
+        for field in ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    ),
 )
 
 # A negative grace period becomes the minimum. This applies only to pods, not to templates.
@@ -68,19 +106,27 @@ KIND = Kind(
     create=(
         meta_create("dns1123Subdomain"),
         *_SPEC,
+        native("profileAnnotations"),
         at("spec.ephemeralContainers", forbidden("cannot be set on create")),
         when(
             all_of(is_set("spec.nodeName"), is_set("spec.schedulingGates")),
             at("spec.nodeName", fail("forbidden", "cannot be set until all schedulingGates have been cleared")),
         ),
     ),
-    update=(meta_update(), *_SPEC, at("spec", native("podUpdate"))),
+    update=(meta_update(), ratchet(*_SPEC), at("spec", native("podUpdate"))),
     warnings=(
         when(updating(), otherwise=[native("nameWarning", becomes="the Pod's hostname"), native("podWarnings")]),
     ),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, steps.native("labelKeys"), steps.native("podStatus"), _GRACE),
+    prepare_create=(
+        DROP_GATED,
+        steps.native("podHugePages"),
+        steps.native("labelKeys"),
+        steps.native("appArmorFields"),
+        steps.native("podStatus"),
+        _GRACE,
+    ),
     prepare_update=(DROP_GATED, _GRACE),
     prepare_status=(
         steps.keep("metadata.deletionTimestamp"),
@@ -89,18 +135,23 @@ KIND = Kind(
         steps.native("podStatusUpdate"),
     ),
     subresources=(
-        status(meta_update(), _ANNOTATIONS, native("podStatusUpdate")),
+        status(meta_update(), _ANNOTATIONS, ratchet(_STATUS), native("podStatusUpdate")),
         Subresource("binding"),
         Subresource("eviction", cold=True),
         Subresource(
             "ephemeralcontainers",
-            update=(meta_update(), native("ephemeralNotStatic"), at("spec", apply("PodSpec.ephemeral"))),
+            update=(
+                meta_update(),
+                native("ephemeralNotStatic"),
+                ratchet(*_SPEC),
+                at("spec", apply("PodSpec.ephemeral")),
+            ),
             changes=("spec.ephemeralContainers",),
             prepare=(*steps.KEEP_METADATA, DROP_GATED),
         ),
         Subresource(
             "resize",
-            update=(meta_update(), *_SPEC, native("podResize")),
+            update=(meta_update(), ratchet(*_SPEC), native("podResize")),
             prepare=(steps.native("podResize"),),
         ),
         Subresource("log", cold=True),

@@ -11,7 +11,6 @@ from knarr.declare.rules import (
     between,
     entries,
     fail,
-    first,
     forbidden,
     forbidden_pointer,
     is_set,
@@ -23,8 +22,11 @@ from knarr.declare.rules import (
     native,
     not_,
     one_of,
-    required,
+    one_of_pointer,
+    ratchet,
+    same,
     text,
+    text_pointer,
     unique,
     when,
 )
@@ -56,7 +58,7 @@ SERVICE_PORT = TypeRules(
         at("port", between(1, 65535, zero=True)),
         at("protocol", one_of("SCTP", "TCP", "UDP", required=True)),
         at("targetPort", native("portNumberOrName")),
-        at("appProtocol", text("qualifiedName")),
+        at("appProtocol", text_pointer("qualifiedName")),
     ),
 )
 
@@ -67,13 +69,10 @@ SERVICE_SPEC = TypeRules(
         set_to("sessionAffinity", "None"),
         clear("sessionAffinityConfig", when=is_value("sessionAffinity", "None")),
         set_to(
-            "sessionAffinityConfig",
-            {"clientIP": {"timeoutSeconds": 10800}},
-            when=all_of(
-                is_value("sessionAffinity", "ClientIP"),
-                is_unset("sessionAffinityConfig.clientIP.timeoutSeconds", pointer=True),
-            ),
-            zero=True,
+            "sessionAffinityConfig.clientIP.timeoutSeconds",
+            10800,
+            when=is_value("sessionAffinity", "ClientIP"),
+            make=True,
         ),
         set_to("type", "ClusterIP"),
         each("ports", set_to("protocol", "TCP"), copy("targetPort", "port", zero=True)),
@@ -90,7 +89,7 @@ SERVICE_SPEC = TypeRules(
             at("clusterIPs", forbidden("may not be set for ExternalName services")),
             at("ipFamilies", forbidden("may not be set for ExternalName services")),
             at("ipFamilyPolicy", forbidden_pointer("may not be set for ExternalName services")),
-            at("externalName", first(required(), native("externalName"))),
+            at("externalName", when(is_value(".", None, "."), fail("required"), otherwise=[native("externalName")])),
         ),
         at("ports", at("[*]", apply("ServicePort")), unique("name", report="name", skip_empty=True)),
         at("selector", labels()),
@@ -129,7 +128,7 @@ SERVICE_SPEC = TypeRules(
                 forbidden_pointer("may only be used when `type` is 'LoadBalancer'"),
             ),
             at("loadBalancerClass", forbidden_pointer("may only be used when `type` is 'LoadBalancer'")),
-            otherwise=[at("loadBalancerClass", text("qualifiedName"))],
+            otherwise=[at("loadBalancerClass", text_pointer("qualifiedName"))],
         ),
         at(
             "externalTrafficPolicy",
@@ -160,7 +159,7 @@ SERVICE_SPEC = TypeRules(
                 )
             ],
         ),
-        at("internalTrafficPolicy", one_of("Cluster", "Local", optional=True)),
+        at("internalTrafficPolicy", one_of_pointer("Cluster", "Local")),
         at(
             "trafficDistribution",
             when(is_set(pointer=True), one_of("PreferClose", "PreferSameZone", "PreferSameNode")),
@@ -175,10 +174,32 @@ INGRESS = TypeRules(
     defaults=(set_to("ipMode", "VIP", when=is_set("ip")),),
 )
 
-_UPDATE: Nodes = (
-    meta_update(),
-    at("spec", native("serviceAddressesUpdate")),
+_MODE = "metadata.annotations[service.kubernetes.io/topology-mode]"
+_HINTS = "metadata.annotations[service.kubernetes.io/topology-aware-hints]"
+
+_RULES: Nodes = (
+    when(
+        all_of(is_set(_MODE, pointer=True), is_set(_HINTS, pointer=True), not_(same(_MODE, _HINTS))),
+        at(_MODE, fail("invalid", f"must match {_HINTS.removeprefix('metadata.')} when both are specified")),
+    ),
     at("spec", apply("ServiceSpec")),
+    when(
+        is_unset("spec.loadBalancerSourceRanges"),
+        at(
+            "metadata.annotations[service.beta.kubernetes.io/load-balancer-source-ranges]",
+            when(
+                not_(is_value("$.spec.type", "LoadBalancer")),
+                forbidden_pointer("may only be used when `type` is 'LoadBalancer'"),
+            ),
+            native("sourceRangeList"),
+        ),
+    ),
+)
+
+# Without a cluster IP, there is no internal traffic. An invalid value stays, so that it is rejected.
+_NO_INTERNAL_POLICY = steps.clear(
+    "spec.internalTrafficPolicy",
+    when=all_of(is_value("spec.type", "ExternalName"), is_value("spec.internalTrafficPolicy", "Cluster", "Local")),
 )
 
 KIND = Kind(
@@ -186,14 +207,22 @@ KIND = Kind(
     version="v1",
     kind="Service",
     types=(SERVICE_SPEC, INGRESS),
-    create=(meta_create("dns1035Label"), at("spec", apply("ServiceSpec"))),
-    update=_UPDATE,
-    warnings=(native("serviceWarnings"),),
+    create=(meta_create("dns1035Label"), *_RULES),
+    update=(meta_update(), at("spec", native("serviceAddressesUpdate")), ratchet(*_RULES)),
+    warnings=(
+        native("serviceWarnings"),
+        *(at(f"spec.{field}", native("ipWarnings")) for field in ("externalIPs[*]", "loadBalancerIP")),
+        at("spec.loadBalancerSourceRanges[*]", native("cidrWarnings")),
+    ),
     has_status=True,
     create_on_update=True,
-    prepare_create=(steps.overwrite("status", {"loadBalancer": {}}), steps.native("serviceClusterIPs")),
-    prepare_update=(steps.native("serviceType"), steps.native("serviceClusterIPs")),
-    subresources=(status(meta_update(), native("serviceStatus")), Subresource("proxy", cold=True)),
+    prepare_create=(
+        steps.overwrite("status", {"loadBalancer": {}}),
+        steps.native("serviceClusterIPs"),
+        _NO_INTERNAL_POLICY,
+    ),
+    prepare_update=(steps.native("serviceClusterIPs"), steps.native("serviceType"), _NO_INTERNAL_POLICY),
+    subresources=(status(meta_update(), ratchet(native("serviceStatus"))), Subresource("proxy", cold=True)),
     selectable=(Selectable("spec.clusterIP"), Selectable("spec.type")),
     behavior="service",
     returns_deleted=True,

@@ -5,14 +5,18 @@ from knarr.declare.rules import (
     apply,
     at,
     between,
+    fail,
     immutable,
     is_unset,
+    is_value,
     meta_create,
     meta_update,
     native,
-    one_of,
+    one_of_pointer,
+    ratchet,
     required,
     unique,
+    when,
 )
 
 _FORMS = ("File", "None", "ReadWriteOnceWithFSType")
@@ -33,7 +37,7 @@ SPEC = TypeRules(
         at("attachRequired", required(pointer=True), report="attachedRequired"),
         at("podInfoOnMount", required(pointer=True)),
         at("storageCapacity", required(pointer=True)),
-        at("fsGroupPolicy", one_of(*_FORMS, optional=True)),
+        at("fsGroupPolicy", one_of_pointer(*_FORMS)),
         at(
             "tokenRequests",
             at(
@@ -51,6 +55,10 @@ SPEC = TypeRules(
 # The field belongs to a feature of Kubernetes that is off.
 _PERIOD = "spec.nodeAllocatableUpdatePeriodSeconds"
 
+_NO_CAPACITY = (
+    "knarr's scheduler does not read CSIStorageCapacity; a claim moves to another node when provisioning fails"
+)
+
 KIND = Kind(
     group="storage.k8s.io",
     version="v1",
@@ -59,10 +67,11 @@ KIND = Kind(
     create=(meta_create(namespaced=False), at("spec", apply("CSIDriverSpec"))),
     update=(
         meta_update(),
-        at("spec", apply("CSIDriverSpec")),
+        ratchet(at("spec", apply("CSIDriverSpec"))),
         at("spec.attachRequired", immutable(), report="attachedRequired"),
         at("spec.volumeLifecycleModes", immutable()),
     ),
+    warnings=(at("spec.storageCapacity", when(is_value(".", True), fail("invalid", _NO_CAPACITY))),),
     generation=("spec",),
     prepare_create=(steps.clear("metadata.generation"), steps.clear(_PERIOD)),
     prepare_update=(steps.clear(_PERIOD, when=is_unset(f"old:{_PERIOD}", pointer=True)),),

@@ -6,15 +6,23 @@ from knarr.declare.rules import (
     at,
     fail,
     immutable,
-    is_set,
     meta_create,
     meta_update,
     native,
     not_,
     one_of,
+    ratchet,
     required,
     same,
     when,
+)
+
+_RULES = (
+    at("provisioner", required(), native("provisionerName")),
+    native("provisionerParameters"),
+    at("reclaimPolicy", one_of("Delete", "Retain", optional=True)),
+    at("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
+    at("allowedTopologies", native("allowedTopologies")),
 )
 
 KIND = Kind(
@@ -22,23 +30,17 @@ KIND = Kind(
     version="v1",
     kind="StorageClass",
     defaults=(set_to("reclaimPolicy", "Delete"), set_to("volumeBindingMode", "Immediate")),
-    create=(
-        meta_create(namespaced=False),
-        at("provisioner", required(), native("provisionerName")),
-        native("provisionerParameters"),
-        at("reclaimPolicy", one_of("Delete", "Retain", optional=True)),
-        at("volumeBindingMode", one_of("Immediate", "WaitForFirstConsumer")),
-        at("allowedTopologies", native("allowedTopologies")),
-    ),
+    create=(meta_create(namespaced=False), *_RULES),
     update=(
         meta_update(),
+        ratchet(*_RULES),
         *(
             when(not_(same(field, f"old:{field}")), at(field, fail("forbidden", f"updates to {field} are forbidden.")))
             for field in ("parameters", "provisioner", "reclaimPolicy")
         ),
         at("volumeBindingMode", immutable()),
-        when(is_set("allowedTopologies"), at("allowedTopologies", native("allowedTopologies"))),
     ),
+    warnings=(at("allowedTopologies[*].matchLabelExpressions[*].key", native("topologyKeyWarning")),),
     columns=(
         Column("Name", NAME.description, cell="storageClass.name", format="name"),
         Column("Provisioner", path="provisioner"),

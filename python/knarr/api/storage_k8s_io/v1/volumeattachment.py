@@ -17,10 +17,13 @@ from knarr.declare.rules import (
     meta_update,
     native,
     not_,
+    ratchet,
     required,
     text,
     when,
 )
+
+from ..._shared.persistent_sources import ONE_SOURCE
 
 _INLINE = "may not be specified in the context of inline volumes"
 _ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
@@ -35,7 +38,7 @@ INLINE_VOLUME = TypeRules(
             is_unset("csi", pointer=True),
             at("csi", fail("required", "has to be specified in the context of inline volumes")),
         ),
-        at("accessModes", required()),
+        at("accessModes", required(), native("accessModes")),
         when(
             all_of(is_set("persistentVolumeReclaimPolicy"), not_(is_value("persistentVolumeReclaimPolicy", "Retain"))),
             at(
@@ -44,10 +47,14 @@ INLINE_VOLUME = TypeRules(
             ),
         ),
         at("nodeAffinity", forbidden_pointer(_INLINE)),
+        *ONE_SOURCE,
+        at("storageClassName", forbidden(_INLINE)),
         when(
-            is_unset("csi", pointer=True),
-            fail("required", "must specify a volume type"),
-            otherwise=[at("csi.driver", native("driverName")), at("csi.volumeHandle", required())],
+            not_(is_value("volumeMode", None, "Filesystem")),
+            at(
+                "volumeMode",
+                fail("forbidden", "may not specify volumeMode other than Filesystem in the context of inline volumes"),
+            ),
         ),
     ),
 )
@@ -94,7 +101,7 @@ KIND = Kind(
         at("spec.attacher", native("driverName")),
         at("spec.source.persistentVolumeName", when(is_set(pointer=True), text("dns1123Subdomain", empty=True))),
     ),
-    update=(meta_update(), *_RULES, at("spec", native("sameAttachment"))),
+    update=(meta_update(), ratchet(*_RULES), at("spec", native("sameAttachment"))),
     has_status=True,
     prepare_status=(
         *_NO_CODES,
@@ -103,7 +110,7 @@ KIND = Kind(
             for field in ("deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences")
         ),
     ),
-    subresources=(status(meta_update(), *_RULES),),
+    subresources=(status(meta_update(), ratchet(*_RULES)),),
     unconditional_update=False,
     columns=(
         NAME,

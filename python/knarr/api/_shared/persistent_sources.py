@@ -1,0 +1,65 @@
+"""The sources of a PersistentVolume, which the inline volume of a VolumeAttachment has too."""
+
+from knarr.declare import TypeRules
+from knarr.declare.json import Nodes
+from knarr.declare.rules import all_of, at, fail, is_set, is_unset, is_value, name, native, required, text, union, when
+
+from .volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, filled, iscsi, secret_ref
+
+#: In the order in which Kubernetes looks for the first one.
+_ORDER = (
+    "hostPath", "gcePersistentDisk", "awsElasticBlockStore", "glusterfs", "flocker", "nfs", "rbd", "quobyte", "cephfs",
+    "iscsi", "cinder", "fc", "flexVolume", "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume",
+    "azureDisk", "scaleIO", "local", "storageos", "csi",
+)  # fmt: skip
+
+#: Kubernetes does not check `nodeStageSecretRef`.
+_CSI_SECRETS = (
+    "controllerPublishSecretRef",
+    "controllerExpandSecretRef",
+    "nodePublishSecretRef",
+    "nodeExpandSecretRef",
+)
+_SECRET = when(is_set(pointer=True), at("name", name()), at("namespace", name("dns1123Label")))
+_NO_NAMESPACE = fail("invalid", "if the endpointnamespace is set, it must be a valid namespace name")
+
+#: Sources whose rules differ from those in a pod.
+_OWN: dict[str, Nodes] = {
+    "glusterfs": (
+        *SOURCES["glusterfs"],
+        at("endpointsNamespace", when(is_value(".", ""), _NO_NAMESPACE), text("dns1123Label")),
+    ),
+    "iscsi": (*iscsi(persistent=True), secret_ref("name")),
+    "cinder": (*SOURCES["cinder"], secret_ref("namespace")),
+    "azureFile": (*SOURCES["azureFile"], at("secretNamespace", when(is_set(pointer=True), required()))),
+    "local": (at("path", required(), text("noBacksteps")),),
+    "storageos": (*SOURCES["storageos"], secret_ref("namespace")),
+    "csi": (
+        at("driver", native("driverName")),
+        at("volumeHandle", required()),
+        *(at(field, _SECRET) for field in _CSI_SECRETS),
+    ),
+}
+
+MEMBERS = {field: (SOURCES | _OWN)[field] for field in _ORDER}
+
+#: The rules, at a PersistentVolumeSpec.
+ONE_SOURCE = (
+    union(MEMBERS, many="may not specify more than 1 volume type", none="must specify a volume type"),
+    GCE_DISK,
+    when(is_set("iscsi.initiatorName", pointer=True), native("iscsiLength", persistent=True)),
+    when(
+        all_of(is_set("local", pointer=True), is_unset("nodeAffinity", pointer=True)),
+        at("nodeAffinity", fail("required", "Local volume requires node affinity")),
+    ),
+)
+
+SOURCE_DEFAULTS: tuple[TypeRules, ...] = (
+    HOST_PATH,
+    AZURE_DISK,
+    filled("RBDPersistentVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
+    filled("ISCSIPersistentVolumeSource", iscsiInterface="default"),
+    filled("ScaleIOPersistentVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
+)
+
+__all__ = ["MEMBERS", "ONE_SOURCE", "SOURCE_DEFAULTS"]

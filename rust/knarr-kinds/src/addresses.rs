@@ -1,0 +1,57 @@
+//! Warnings about IP addresses and ranges that are accepted for historical reasons, such as `010.0.0.1`.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use knarr_schema::library::Rule;
+use knarr_schema::path::Path;
+use knarr_schema::rules::Scope;
+use knarr_schema::{FieldError, Natives, formats};
+use knarr_value::Value;
+
+pub const NATIVES: Natives = Natives {
+    rules: &[("ipWarnings", Rule::Plain(ip_warnings)), ("cidrWarnings", Rule::Plain(cidr_warnings))],
+    ..Natives::NONE
+};
+
+const OBSOLETE: &str = "will be considered invalid in a future Kubernetes release";
+
+/// Whether all parsers read the address the same way: it has no leading zeros, and is no IPv4 address within IPv6.
+pub fn is_standard(text: &str) -> bool {
+    text.parse::<IpAddr>().is_ok_and(|address| address == address.to_canonical())
+}
+
+pub fn warn_about_ip(text: &str, path: &Path<'_>, lines: &mut Vec<FieldError>) {
+    let canonical = formats::parse_ip_sloppy(text).map(formats::canonical_ip);
+    let Some(canonical) = canonical.filter(|canonical| canonical != text) else { return };
+    let words = match is_standard(text) {
+        true => format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({canonical:?})"),
+        false => format!("non-standard IP address {text:?} {OBSOLETE}: use {canonical:?}"),
+    };
+    lines.push(FieldError::invalid(path.text(), Value::Null, words));
+}
+
+fn ip_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+    warn_about_ip(scope.value.as_str().unwrap_or(""), scope.path, lines);
+}
+
+fn cidr_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+    let text = scope.value.as_str().unwrap_or("");
+    let Some((given, length)) = text.split_once('/') else { return };
+    let (Some(address), Ok(prefix)) = (formats::parse_ip_sloppy(given), length.parse::<u32>()) else { return };
+    let (first, bits): (IpAddr, u32) = match address {
+        IpAddr::V4(v4) => (Ipv4Addr::from(u32::from(v4) & !u32::MAX.checked_shr(prefix).unwrap_or(0)).into(), 32),
+        IpAddr::V6(v6) => (Ipv6Addr::from(u128::from(v6) & !u128::MAX.checked_shr(prefix).unwrap_or(0)).into(), 128),
+    };
+    let network = format!("{first}/{prefix}");
+    let mut say = |words: String| lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
+    if first != address {
+        say(format!(
+            "CIDR value {text:?} is ambiguous in this context (should be {network:?} or \"{address}/{bits}\"?)"
+        ));
+    }
+    if !is_standard(given) || length != prefix.to_string() {
+        say(format!("non-standard CIDR value {text:?} {OBSOLETE}: use {network:?}"));
+    } else if first == address && network != text {
+        say(format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({network:?})"));
+    }
+}

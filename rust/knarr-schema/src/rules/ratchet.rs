@@ -1,0 +1,52 @@
+//! `ratchet`: applies rules, but on an update drops the errors that the stored value has too. So an object stays
+//! writable after its rules have become stricter. It is allowed only at the root of an object or a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Builder, Frame, Node, Scope};
+use crate::error::{CompileError, FieldError};
+use serde_json::Value as Json;
+
+#[derive(Debug)]
+pub struct Ratchet(Vec<Node>);
+
+impl Ratchet {
+    pub fn build(at: &str, doc: &Json, builder: &mut Builder<'_>) -> Result<Self, CompileError> {
+        #[derive(serde::Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Doc {
+            rules: Vec<Json>,
+        }
+        let doc: Doc = super::read(at, doc)?;
+        builder.nodes(at, &doc.rules).map(Self)
+    }
+
+    pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+        let before = errors.len();
+        scope.run(&self.0, errors);
+        let Some(old) = scope.old.filter(|old| errors.len() > before && !old.is_null()) else { return };
+        let mut stored = Vec::new();
+        let frame = Frame::new(old, Some(old), scope.frame.parent);
+        Scope { value: old, frame: &frame, ..*scope }.run(&self.0, &mut stored);
+
+        // An item may have moved within its list. Each stored error that is gone excuses one at another position.
+        let found = errors.split_off(before);
+        let current: BTreeSet<String> = found.iter().map(ToString::to_string).collect();
+        let mut moved: BTreeMap<String, usize> = BTreeMap::new();
+        for error in stored.iter().filter(|error| !current.contains(&error.to_string())) {
+            *moved.entry(without_positions(error)).or_default() += 1;
+        }
+        let stored: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
+        for error in found.into_iter().filter(|error| !stored.contains(&error.to_string())) {
+            match moved.get_mut(&without_positions(&error)) {
+                Some(count) if *count > 0 => *count -= 1,
+                _ => errors.push(error),
+            }
+        }
+    }
+}
+
+fn without_positions(error: &FieldError) -> String {
+    let parts = error.path.split(['[', ']']).filter(|part| !part.bytes().all(|byte| byte.is_ascii_digit()));
+    parts.collect::<String>() + &error.message()
+}

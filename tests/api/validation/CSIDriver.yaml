@@ -1,0 +1,7 @@
+# Valid drivers, whose fields mutations.py changes.
+path: /apis/storage.k8s.io/v1/csidrivers
+base: {metadata: {name: example}}
+create: &examples
+  driver:
+    spec: {attachRequired: false, volumeLifecycleModes: [Ephemeral], fsGroupPolicy: File, tokenRequests: [{audience: a, expirationSeconds: 600}]}
+update: *examples
