@@ -69,6 +69,8 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
         wrong = "block volumes are not supported"
     elif claim.get("dataSource") or claim.get("dataSourceRef"):
         wrong = "dataSource is not supported"
+    elif claim.get("volumeAttributesClassName"):
+        wrong = "volumeAttributesClassName is not supported"
     elif any((claim.get("selector") or {}).values()):
         wrong = "a selector only chooses among existing volumes"
     if wrong or node is None:
