@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import signal
 import sys
 import time
 from contextlib import suppress
@@ -24,7 +25,7 @@ from knarr.client.protocol import Resource
 from . import node
 from .cases import all_cases
 from .cases.base import HOST, NAMESPACE, NODE, OBJECTS, Case, Step
-from .observe import journal, observe, with_constants
+from .observe import journal, observe, sandbox_info, with_constants
 
 PODS_AT_A_TIME = 14
 STEP_SECONDS_MAX = 90.0
@@ -91,7 +92,7 @@ class Driver:
                 await self.client.patch(resource(step.action), name, step.argument, NAMESPACE)
             case "kill-sandbox":
                 for sandbox in await self.runtime.sandboxes({POD_UID: self.pods[name]["metadata"]["uid"]}):
-                    await self.runtime.stop_sandbox(sandbox.id)
+                    os.kill((await sandbox_info(self.runtime, sandbox.id))["pid"], signal.SIGKILL)
             case part:
                 subresource = "" if part == "patch" else part
                 await self.client.patch(pods, name, step.argument, NAMESPACE, type="strategic", subresource=subresource)

@@ -196,11 +196,6 @@ ACCIDENTS_OF_KUBELET = (
         _only_kubelet,
         "resize-memory-down",
     ),
-    Kept(
-        "Both may try to start a container while its sandbox is stopping.",
-        "events Warning *",
-        cases="change-sandbox-lost",
-    ),
 )
 
 # Users can notice these.

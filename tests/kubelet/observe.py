@@ -49,6 +49,12 @@ def with_constants(value: Any, names: dict[str, str]) -> Any:
     return json.loads(text)
 
 
+async def sandbox_info(runtime: CriRuntime, sandbox_id: str) -> dict[str, Any]:
+    """containerd's own record: the request, the OCI spec and the process id."""
+    request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id, verbose=True)
+    return json.loads((await runtime._call("PodSandboxStatus", request)).info["info"])
+
+
 async def observe(runtime: CriRuntime, pod: dict[str, Any], names: dict[str, str]) -> dict[str, Any]:
     """The newest sandbox and the newest container of each name. Adds the ids of all of them to `names`."""
     selector = {POD_UID: pod["metadata"]["uid"]}
@@ -59,8 +65,7 @@ async def observe(runtime: CriRuntime, pod: dict[str, Any], names: dict[str, str
     result: dict[str, Any] = {"containers": {}, "runtime": {"containers": []}}
     result["runtime"]["sandboxes"] = [{"id": s.id, "attempt": s.attempt, "ready": s.ready} for s in sandboxes]
     if sandboxes:
-        request = pb.PodSandboxStatusRequest(pod_sandbox_id=sandboxes[-1].id, verbose=True)
-        info = json.loads((await runtime._call("PodSandboxStatus", request)).info["info"])
+        info = await sandbox_info(runtime, sandboxes[-1].id)
         result["sandbox"] = {"request": info["config"], "oci": _oci(info["runtimeSpec"]), "ready": sandboxes[-1].ready}
         if sandboxes[-1].ready:
             result["cgroup"] = _cgroup(info["config"]["linux"]["cgroup_parent"])
