@@ -10,14 +10,12 @@
 //! response in any case. The client sends the term with its writes, in the header `Knarr-Term`. They are refused once
 //! another master leads.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use http::HeaderMap;
 use knarr_authz::{Attributes, Target};
 use knarr_base::{Revision, Term, User};
 use knarr_machinery::Status;
-use parking_lot::Mutex;
 
 use crate::gateway::Gateway;
 use crate::query::Query;
@@ -29,22 +27,12 @@ const TERM: &str = "knarr-term";
 /// The maximum time until a response.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// The time that the controllers get to send their next request.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
 const CONTROLLERS: &str = "system:kube-controller-manager";
-
-/// The requests of the controllers. They always have one open, which shows that they run.
-#[derive(Default)]
-pub(crate) struct Polls {
-    /// Each open request has a clone.
-    open: Arc<()>,
-    answered: Mutex<Option<Instant>>,
-}
 
 impl Gateway {
     /// Whether controllers follow the leadership of this server.
     pub fn has_controllers(&self) -> bool {
-        Arc::strong_count(&self.polls.open) > 1 || self.polls.answered.lock().is_some_and(|at| at.elapsed() < PAUSE_MAX)
+        self.polls.are_going_on()
     }
 
     /// The term in which this server leads (0 for none), as soon as it differs from `known`; after `wait` in any case.
@@ -68,11 +56,8 @@ impl Gateway {
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };
-        let open = (user.name == CONTROLLERS).then(|| self.polls.open.clone());
-        let term = self.leads(known, WAIT).await;
-        if open.is_some() {
-            *self.polls.answered.lock() = Some(Instant::now());
-        }
+        let wait = self.leads(known, WAIT);
+        let term = if user.name == CONTROLLERS { self.polls.count(wait).await } else { wait.await };
         let mut revision = Revision(0);
         if term != known && term != Term(0) {
             // Everything that earlier leaders wrote is applied here and included in this revision. The client's watches

@@ -41,6 +41,7 @@ mod node_restriction;
 pub mod node_server;
 mod offload;
 mod outbound;
+mod polls;
 pub mod proxy;
 pub mod query;
 mod reply;

@@ -48,12 +48,9 @@ impl<'a> Query<'a> {
         if self.raw.is_empty() { path.to_owned() } else { format!("{path}?{}", self.raw) }
     }
 
-    /// `path` with all pairs encoded again, for a backend that must read them as they were authorized. Go skips a pair
-    /// with a semicolon or a wrong escape.
-    pub fn encode_after(&self, path: &str) -> String {
-        let pairs: Vec<_> =
-            decode_pairs(self.raw).map(|(name, value)| (name.into_owned(), value.into_owned())).collect();
-        if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", crate::proxy::kubelet::query(&pairs)) }
+    /// All pairs, also the repeated ones, for a proxy that encodes them again.
+    pub fn with_repeats(&self) -> Vec<(String, String)> {
+        decode_pairs(self.raw).map(|(name, value)| (name.into_owned(), value.into_owned())).collect()
     }
 }
 

@@ -23,7 +23,7 @@ use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 
 use crate::account::{Account, in_turns};
-use crate::aggregator::Proxied;
+use crate::aggregator::proxy::Proxied;
 use crate::audit;
 use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
 use crate::body::{ReplyBody, WatchBody};
@@ -366,7 +366,8 @@ impl Gateway {
         }
         if let Some(backend) = backend {
             let (source, client) = (call.peer.map(|peer| peer.address.ip()), call.client.as_ref());
-            let proxied = Proxied { parts: call.parts, info: call.info, user: &call.user, source, client };
+            let proxied =
+                Proxied { parts: call.parts, info: call.info, path: call.info.path, user: &call.user, source, client };
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
         }

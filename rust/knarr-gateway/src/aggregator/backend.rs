@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::HOST;
-use http::{HeaderValue, Request, Response};
+use http::{HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
 use knarr_machinery::Machinery;
@@ -15,12 +15,10 @@ use knarr_value::Value;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
-use super::is_repeatable;
-use crate::outbound;
 use crate::proxy::kubelet::Outgoing;
 use crate::proxy::locate::{self, Address};
-use crate::tls;
 use crate::upload::Upload;
+use crate::{outbound, tls, upgrade};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.
@@ -122,4 +120,9 @@ impl Backend {
         }
         kept.push(Connection { address, sender, used: Instant::now() });
     }
+}
+
+/// Whether a request may be sent again if its connection turns out to be closed.
+fn is_repeatable(request: &Request<Upload>) -> bool {
+    request.method() == Method::GET && request.body().size() == Some(0) && upgrade::wanted(request.headers()).is_none()
 }

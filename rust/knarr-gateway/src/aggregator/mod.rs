@@ -8,7 +8,8 @@
 //! Source: kube-aggregator `pkg/apiserver/handler_proxy.go`.
 
 mod backend;
-mod headers;
+mod identity;
+pub(crate) mod proxy;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,27 +17,19 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_TYPE, LOCATION};
-use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request};
+use http::header::{ACCEPT, CONTENT_TYPE};
+use http::{HeaderMap, HeaderValue, Request};
 use http_body_util::{BodyExt, Limited};
-use hyper::upgrade::OnUpgrade;
 use knarr_authz::MASTERS;
 use knarr_base::{Revision, User};
-use knarr_machinery::{Machinery, Status};
+use knarr_machinery::Machinery;
 use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
 use knarr_value::stored;
 use rustls::sign::CertifiedKey;
 
 use self::backend::Backend;
-use crate::clients::Client;
-use crate::connections::StreamGuard;
-use crate::gateway::Gateway;
-use crate::proxy::raw;
-use crate::reply::{self, Reply};
 use crate::request_info::RequestInfo;
 use crate::tls::{self, TlsError};
-use crate::upgrade;
 use crate::upload::Upload;
 
 /// The prefix of the keys of APIServices.
@@ -103,10 +96,9 @@ impl Aggregator {
     /// The server of `/apis/GROUP/VERSION` and of the paths below it. None: this server.
     pub(crate) fn backend(&self, info: &RequestInfo<'_>) -> Option<Arc<Backend>> {
         match &info.resource {
-            _ if !info.path.starts_with("/apis/") => None,
             Some(found) => self.find(&found.group, &found.version),
             None => match info.segments()?.as_slice() {
-                [_, group, version] => self.find(group, version),
+                [root, group, version] if root == "apis" => self.find(group, version),
                 _ => None,
             },
         }
@@ -126,7 +118,7 @@ impl Aggregator {
         let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
-        headers::identify(&mut headers, &user).map_err(|status| status.message)?;
+        identity::identify(&mut headers, &user).map_err(|status| status.message)?;
         let mut request = Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
         *request.headers_mut() = headers;
         let exchange = async {
@@ -146,59 +138,4 @@ impl Sink for Aggregator {
             self.update(&change.key, change.record.as_ref());
         }
     }
-}
-
-/// An authorized request for an aggregated API.
-pub(crate) struct Proxied<'a> {
-    pub parts: &'a Parts,
-    pub info: &'a RequestInfo<'a>,
-    pub user: &'a User,
-    /// None: this process.
-    pub source: Option<std::net::IpAddr>,
-    /// None: it has no limits.
-    pub client: Option<&'a Arc<Client>>,
-}
-
-impl Gateway {
-    /// Forwards a request to an aggregated API server, and streams its response.
-    pub(crate) async fn proxy_aggregated(
-        &self,
-        backend: &Backend,
-        proxied: Proxied<'_>,
-        body: Upload,
-        on_upgrade: Option<OnUpgrade>,
-    ) -> Result<Reply, Status> {
-        let Proxied { parts, info, user, source, client } = proxied;
-        // The other server could read such a path as another one than was authorized.
-        if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
-            return Ok(reply::not_found(false));
-        }
-        if !backend.available {
-            return Ok(reply::text(503, "service unavailable\n"));
-        }
-        // Each request has a connection of its own until the client has read the response.
-        let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
-        let protocol = upgrade::wanted(&parts.headers);
-        let request = Request::builder().method(&parts.method).uri(info.query.encode_after(info.path)).body(body);
-        let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
-        *request.headers_mut() = headers::forwarded(&parts.headers, protocol, source);
-        headers::identify(request.headers_mut(), user)?;
-        let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
-        {
-            Ok(response) => response,
-            Err(why) => return Err(Status::unavailable(format!("error trying to reach service: {why}"))),
-        };
-        // A client would follow a redirect with its credentials.
-        if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
-            return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
-        }
-        let mut reply = raw::relay(response, protocol, on_upgrade).await?;
-        reply.body_mut().keep(StreamGuard { usage, busy: None });
-        Ok(reply)
-    }
-}
-
-/// Whether a request may be sent again if its connection turns out to be closed.
-fn is_repeatable(request: &Request<Upload>) -> bool {
-    request.method() == Method::GET && request.body().size() == Some(0) && upgrade::wanted(request.headers()).is_none()
 }

@@ -1,37 +1,10 @@
-//! The headers of a request to an aggregated API server. Source: client-go `transport/round_trippers.go`.
+//! The headers that tell an aggregated API server who the user is. Source: client-go `transport/round_trippers.go`.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
 
-use http::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use knarr_base::User;
 use knarr_machinery::Status;
-
-use crate::proxy::raw::end_to_end;
-use crate::upgrade;
-
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-
-/// The client's headers without its credentials and without anything that it says about who it is.
-pub fn forwarded(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
-    let passes = |name: &HeaderName| {
-        ![AUTHORIZATION, HOST].contains(name)
-            && !["x-remote-", "impersonate-"].iter().any(|prefix| name.as_str().starts_with(prefix))
-    };
-    let passed = end_to_end(headers).filter(|(name, _)| passes(name));
-    let mut out: HeaderMap = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
-    if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
-        out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        out.insert(UPGRADE, protocol);
-    }
-    let source = source.map(|address| address.to_canonical().to_string());
-    let sources: Vec<&str> = upgrade::texts(headers, FORWARDED_FOR).chain(source.as_deref()).collect();
-    if let Some(sources) = HeaderValue::from_str(&sources.join(", ")).ok().filter(|sources| !sources.is_empty()) {
-        out.insert(FORWARDED_FOR, sources);
-    }
-    out
-}
 
 /// Adds the headers that name the user. Errors: 400 if one of them would arrive as another text.
 pub fn identify(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {

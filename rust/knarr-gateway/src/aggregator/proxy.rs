@@ -1,0 +1,100 @@
+//! Proxies the request of a client.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, CONNECTION, HOST, LOCATION, UPGRADE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Request};
+use hyper::upgrade::OnUpgrade;
+use knarr_base::User;
+use knarr_machinery::Status;
+
+use super::backend::Backend;
+use super::identity::identify;
+use crate::clients::Client;
+use crate::connections::StreamGuard;
+use crate::gateway::Gateway;
+use crate::proxy::kubelet;
+use crate::proxy::raw::{self, end_to_end};
+use crate::reply::{self, Reply};
+use crate::request_info::RequestInfo;
+use crate::upgrade;
+use crate::upload::Upload;
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+
+/// An authorized request for an aggregated API.
+pub(crate) struct Proxied<'a> {
+    pub parts: &'a Parts,
+    pub info: &'a RequestInfo<'a>,
+    /// As the client sent it.
+    pub path: &'a str,
+    pub user: &'a User,
+    /// None: this process.
+    pub source: Option<IpAddr>,
+    /// None: it has no limits.
+    pub client: Option<&'a Arc<Client>>,
+}
+
+impl Gateway {
+    /// Forwards a request to an aggregated API server, and streams its response.
+    pub(crate) async fn proxy_aggregated(
+        &self,
+        backend: &Backend,
+        proxied: Proxied<'_>,
+        body: Upload,
+        on_upgrade: Option<OnUpgrade>,
+    ) -> Result<Reply, Status> {
+        let Proxied { parts, info, path, user, source, client } = proxied;
+        // The other server could read such a path as another one than was authorized.
+        if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
+            return Ok(reply::not_found(false));
+        }
+        if !backend.available {
+            return Ok(reply::text(503, "service unavailable\n"));
+        }
+        // Each request has a connection of its own until the client has read the response.
+        let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
+        let protocol = upgrade::wanted(&parts.headers);
+        // Encoded again, so that the server reads what was authorized. Go skips a pair with `;` or a wrong escape.
+        let query = kubelet::query(&info.query.with_repeats());
+        let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
+        let request = Request::builder().method(&parts.method).uri(uri).body(body);
+        let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
+        *request.headers_mut() = forwarded(&parts.headers, protocol, source);
+        identify(request.headers_mut(), user)?;
+        let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
+        {
+            Ok(response) => response,
+            Err(why) => return Err(Status::unavailable(format!("error trying to reach service: {why}"))),
+        };
+        // A client would follow a redirect with its credentials.
+        if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
+            return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
+        }
+        let mut reply = raw::relay(response, protocol, on_upgrade).await?;
+        reply.body_mut().keep(StreamGuard { usage, busy: None });
+        Ok(reply)
+    }
+}
+
+/// The client's headers without its credentials and without anything that it says about who it is.
+fn forwarded(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
+    let passes = |name: &HeaderName| {
+        ![AUTHORIZATION, HOST].contains(name)
+            && !["x-remote-", "impersonate-"].iter().any(|prefix| name.as_str().starts_with(prefix))
+    };
+    let passed = end_to_end(headers).filter(|(name, _)| passes(name));
+    let mut out: HeaderMap = passed.map(|(name, value)| (name.clone(), value.clone())).collect();
+    if let Some(protocol) = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok()) {
+        out.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        out.insert(UPGRADE, protocol);
+    }
+    let source = source.map(|address| address.to_canonical().to_string());
+    let sources: Vec<&str> = upgrade::texts(headers, FORWARDED_FOR).chain(source.as_deref()).collect();
+    if let Some(sources) = HeaderValue::from_str(&sources.join(", ")).ok().filter(|sources| !sources.is_empty()) {
+        out.insert(FORWARDED_FOR, sources);
+    }
+    out
+}

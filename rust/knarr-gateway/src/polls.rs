@@ -1,0 +1,47 @@
+//! Tells whether a client that sends one long request after another still runs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+/// The time that the client gets to send its next request.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Polls {
+    /// Each open request has a clone.
+    open: Arc<()>,
+    answered: Mutex<Option<Instant>>,
+}
+
+impl Polls {
+    /// Counts a request until it is answered, or dropped with its connection.
+    pub async fn count<T>(&self, request: impl Future<Output = T>) -> T {
+        let _open = self.open.clone();
+        let response = request.await;
+        *self.answered.lock() = Some(Instant::now());
+        response
+    }
+
+    pub fn are_going_on(&self) -> bool {
+        Arc::strong_count(&self.open) > 1 || self.answered.lock().is_some_and(|at| at.elapsed() < PAUSE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_dropped_request_no_longer_counts() {
+        let polls = Polls::default();
+        let mut request = Box::pin(polls.count(std::future::pending::<()>()));
+        assert!((&mut request).now_or_never().is_none());
+        assert!(polls.are_going_on());
+        drop(request);
+        assert!(!polls.are_going_on());
+    }
+}
