@@ -32,6 +32,7 @@ pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
                     || has_ended(old) != has_ended(object)
                     || has_deadline(old) != has_deadline(object)
             }
+            "persistentvolumeclaims" if attributes_classes(old) != attributes_classes(object) => true,
             "services" | "persistentvolumeclaims" | "resourceclaims" => of(request, old) != of(request, object),
             _ => false,
         },
@@ -175,13 +176,18 @@ fn matches(expression: &Value, name: &str) -> bool {
     }
 }
 
-fn claim_is_in(expression: &Value, claim: &Value) -> bool {
+/// The VolumeAttributesClasses that a claim has or asks for.
+fn attributes_classes(claim: &Value) -> BTreeSet<&str> {
     let places = [
         &["spec", "volumeAttributesClassName"][..],
         &["status", "currentVolumeAttributesClassName"],
         &["status", "modifyVolumeStatus", "targetVolumeAttributesClassName"],
     ];
-    let names: BTreeSet<&str> = places.map(|place| claim.str_at(place)).into_iter().filter(|n| !n.is_empty()).collect();
+    places.map(|place| claim.str_at(place)).into_iter().filter(|name| !name.is_empty()).collect()
+}
+
+fn claim_is_in(expression: &Value, claim: &Value) -> bool {
+    let names = attributes_classes(claim);
     if names.is_empty() { matches(expression, "") } else { names.into_iter().any(|name| matches(expression, name)) }
 }
 
