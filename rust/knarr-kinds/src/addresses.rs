@@ -8,10 +8,7 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
-pub const NATIVES: Natives = Natives {
-    rules: &[("ipWarnings", Rule::Plain(ip_warnings)), ("cidrWarnings", Rule::Plain(cidr_warnings))],
-    ..Natives::NONE
-};
+pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(cidr_warnings))], ..Natives::NONE };
 
 const OBSOLETE: &str = "will be considered invalid in a future Kubernetes release";
 
@@ -30,7 +27,7 @@ pub fn warn_about_ip(text: &str, path: &Path<'_>, lines: &mut Vec<FieldError>) {
     lines.push(FieldError::invalid(path.text(), Value::Null, words));
 }
 
-fn ip_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+pub fn ip_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     warn_about_ip(scope.value.as_str().unwrap_or(""), scope.path, lines);
 }
 

@@ -12,8 +12,6 @@ pub const NATIVES: Natives = Natives {
     rules: &[
         ("accessModes", Rule::Plain(access_modes)),
         ("claimedStorage", Rule::Plain(storage)),
-        ("claimStatus", Rule::Plain(status)),
-        ("claimWarnings", Rule::Plain(|scope, lines| warn_about_fractions(scope.value, scope.path, lines))),
         ("claimTemplateWarnings", Rule::Plain(template_warnings)),
     ],
     ..Natives::NONE
@@ -66,6 +64,11 @@ fn template_warnings(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
 }
 
+/// Applied to the spec of a claim.
+pub fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+    warn_about_fractions(scope.value, scope.path, lines);
+}
+
 pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<FieldError>) {
     let resources = path.field("resources");
     for list in ["requests", "limits"] {
@@ -77,7 +80,7 @@ pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<Field
 }
 
 /// Applied to the status of a claim: its amounts, and the states of a resize.
-fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
     for (name, amount) in entries("capacity") {
         not_negative(amount, &scope.path.field("capacity").key(name), errors);

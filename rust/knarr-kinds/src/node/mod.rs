@@ -16,7 +16,11 @@ use knarr_value::Value;
 use crate::{behavior, plugin, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("nodeTaints", Rule::Plain(taints)), ("nodeRanges", Rule::Plain(ranges::one_per_family))],
+    rules: &[
+        ("resourceAmounts", Rule::Plain(crate::pod::amounts)),
+        ("nodeTaints", Rule::Plain(taints)),
+        ("nodeRanges", Rule::Plain(ranges::one_per_family)),
+    ],
     steps: &[("nodeRanges", ranges::align_fields)],
     cells: &[
         ("node.status", node_status),

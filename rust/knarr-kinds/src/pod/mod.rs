@@ -30,8 +30,8 @@ use knarr_value::Value;
 
 use crate::{behavior, list, plugin};
 
-pub use resources::{amount, base_name, check_limits, container_name, is_standard_quota, overcommits};
-pub use warnings::deprecated_label;
+pub use resources::{amount, amounts, base_name, check_limits, container_name, is_standard_quota, overcommits};
+pub use warnings::{deprecated_label, required_node_term};
 
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
@@ -48,7 +48,6 @@ fn each_container(spec: &Value, path: &Path<'_>, see: &mut dyn FnMut(&Value, &Pa
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("resources", Rule::With(|given| with(given, resources::requirements))),
-        ("resourceAmounts", Rule::Plain(resources::amounts)),
         ("hostPorts", Rule::Plain(containers::host_ports)),
         ("hostNetworkPorts", Rule::Plain(containers::host_network_ports)),
         ("initHostPorts", Rule::Plain(containers::init_host_ports)),
@@ -60,7 +59,6 @@ pub const NATIVES: Natives = Natives {
         ("profileAnnotations", Rule::Plain(profiles::match_annotations)),
         ("windowsUserName", Rule::Plain(windows::user_name)),
         ("hostProcess", Rule::Plain(windows::host_process)),
-        ("nodeTermWarnings", Rule::Plain(warnings::required_node_term)),
         ("initNames", Rule::Plain(containers::init_names)),
         ("envFrom", Rule::Plain(containers::env_from)),
         ("resizePolicy", Rule::Plain(containers::resize_policy)),

@@ -23,6 +23,7 @@ pub const NATIVES: Natives = Natives {
         ("servicePortTwice", Rule::Plain(rules::port_twice)),
         ("sourceRanges", Rule::Plain(rules::source_ranges)),
         ("sourceRangeList", Rule::Plain(rules::source_range_list)),
+        ("ipWarnings", Rule::Plain(crate::addresses::ip_warnings)),
         ("serviceWarnings", Rule::Plain(rules::warnings)),
     ],
     steps: &[("serviceType", prepare::changed_type), ("serviceClusterIPs", prepare::cluster_ips)],
