@@ -64,7 +64,9 @@ def kopf(site: Site) -> str:
         return done.out + done.err
 
     operator = (PYTHON, "-m", "kopf", "run", "--standalone", "--all-namespaces", HERE / "with_kopf.py")
-    with site.running("kopf", *operator, ADDRESS=site.address) as log:
+    # kopf's certificate library cannot read an OpenSSL version such as Debian's 3.0.17, so it gets conda-forge's.
+    libraries = str(program("redis-server").resolve().parents[1] / "lib")
+    with site.running("kopf", *operator, ADDRESS=site.address, LD_LIBRARY_PATH=libraries) as log:
         eventually(lambda: "the size is negative" in tried(-1) and "blue" in tried(1), step=1)
         site.apply(widget(1))
         cluster.ok("wait", "widget/one", "--for=jsonpath={.status.created}=done", "--timeout=2m")
