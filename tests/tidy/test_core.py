@@ -36,6 +36,7 @@ IMPORTERS = {
     "controllers/_cronjob/schedule.py": "the reader of cron schedules",
     "controllers/runtime": "views",
     "kits/log_query.py": "the check of a log search",
+    "kits/quantity.py": "quantities",
     "load": "nodes, requests and watches of a load test",
     "network/dns.py": "the name server",
     "pods.py": "what a pod asks for, for controllers and the agent",

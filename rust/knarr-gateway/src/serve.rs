@@ -371,32 +371,32 @@ impl Gateway {
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
         }
-        if let Some(found) = &call.info.resource {
-            if let Some(kind) = registry.find(&found.group, &found.version, &found.resource) {
-                match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
-                    Route::Object => {
-                        let mut reply = self.object(call, kind.clone(), found, body).await;
-                        if call.info.verb != "watch" {
-                            return reply;
-                        }
-                        // Before the body moves into a WebSocket.
-                        reply.body_mut().keep(StreamGuard { usage: usage.take(), busy: None });
-                        return messages::watch(&call.parts.headers, upgrade, reply);
+        if let Some(found) = &call.info.resource
+            && let Some(kind) = registry.find(&found.group, &found.version, &found.resource)
+        {
+            match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
+                Route::Object => {
+                    let mut reply = self.object(call, kind.clone(), found, body).await;
+                    if call.info.verb != "watch" {
+                        return reply;
                     }
-                    Route::Node => {
-                        let target = proxy::Target {
-                            info: found,
-                            path: call.info.path,
-                            query: &call.info.query,
-                            parts: call.parts,
-                            user: &call.user,
-                        };
-                        return proxy::answer(self, target, body, upgrade).await;
-                    }
-                    Route::WrongMethod => return reply::method_not_allowed(),
-                    Route::NotFound => return reply::not_found(kind.compiled.custom.is_none()),
-                    Route::Cold => {}
+                    // Before the body moves into a WebSocket.
+                    reply.body_mut().keep(StreamGuard { usage: usage.take(), busy: None });
+                    return messages::watch(&call.parts.headers, upgrade, reply);
                 }
+                Route::Node => {
+                    let target = proxy::Target {
+                        info: found,
+                        path: call.info.path,
+                        query: &call.info.query,
+                        parts: call.parts,
+                        user: &call.user,
+                    };
+                    return proxy::answer(self, target, body, upgrade).await;
+                }
+                Route::WrongMethod => return reply::method_not_allowed(),
+                Route::NotFound => return reply::not_found(kind.compiled.custom.is_none()),
+                Route::Cold => {}
             }
         }
         let path = call.info.path;
