@@ -27,7 +27,7 @@ DIFFERENT = (
     r"Service (create|update) families: spec.ipFamilies.*IPv6",
     r'Service update .*spec.(clusterIPs?|ipFamilies)(.0)?=\[?"other"',
     r"Service update load balancer: spec.ports=\[",
-    r'PersistentVolume .*spec.capacity.storage="<removed>"',
+    r'PersistentVolume .*spec.capacity="<removed>"',
     r"PersistentVolume update local: spec.\w+=\{\}",
     r'PersistentVolumeClaim update bound: spec.resources.requests="<removed>"',
     # Kubernetes checks the range of node ports too, but not in a dry run.

@@ -139,7 +139,7 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let capacity = scope.value.as_map().cloned().unwrap_or_default();
     if capacity.get("storage").is_none() || capacity.len() > 1 {
-        errors.push(FieldError::not_supported(scope.path.text(), scope.value.clone(), &["storage"]));
+        errors.push(FieldError::not_supported(scope.path.text(), Value::Map(capacity.clone()), &["storage"]));
     }
     for (name, amount) in &capacity {
         crate::claim::not_negative(amount, &scope.path.key(name), errors);
