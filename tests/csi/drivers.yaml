@@ -93,14 +93,3 @@ apiVersion: v1
 kind: Secret
 metadata: {name: stage, namespace: kube-system}
 stringData: {password: secret}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: {name: stage, namespace: kube-system}
-rules: [{apiGroups: [""], resources: [secrets], resourceNames: [stage], verbs: [get]}]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata: {name: stage, namespace: kube-system}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: stage}
-subjects: [{kind: Group, name: "system:nodes"}]

@@ -32,6 +32,10 @@ pub trait Objects: Send + Sync {
     fn pods_of_node(&self, node: &str) -> Vec<Value>;
     /// Namespace and name of the claim that is bound to a PersistentVolume.
     fn claim_of_volume(&self, name: &str) -> Option<(String, String)>;
+    /// The PersistentVolume that a claim names.
+    fn volume_of_claim(&self, _namespace: &str, _name: &str) -> Option<Value> {
+        None
+    }
 }
 
 /// An implementation without any objects.
@@ -198,7 +202,10 @@ pub(crate) fn authorize(
             ),
             _ => Err(String::new()),
         },
-        ("", "secrets") => read(ReferenceKind::Secret),
+        ("", "secrets") => read(ReferenceKind::Secret).or_else(|why| {
+            let is_read = matches!(verb, "get" | "list" | "watch") && subresource.is_empty() && !name.is_empty();
+            if is_read && is_volume_secret(objects, node, namespace, name) { Ok(()) } else { Err(why) }
+        }),
         ("", "configmaps") => read(ReferenceKind::ConfigMap),
         ("", "persistentvolumeclaims") => match (subresource, verb) {
             ("", "get") | ("status", "update" | "patch") => related(ReferenceKind::Claim),
@@ -268,6 +275,23 @@ pub(crate) fn authorize(
         },
         _ => allow_if(otherwise(), ""),
     }
+}
+
+/// Whether the node needs this Secret to mount a CSI volume that one of its pods has claimed.
+fn is_volume_secret(objects: &dyn Objects, node: &str, namespace: &str, name: &str) -> bool {
+    let names = |reference: Option<&Value>, namespace: &str, name: &str| {
+        reference.is_some_and(|one| one.str_at(&["namespace"]) == namespace && one.str_at(&["name"]) == name)
+    };
+    let pods = objects.pods_of_node(node);
+    pods.iter().flat_map(references_of_pod).filter(|used| used.kind == ReferenceKind::Claim).any(|claim| {
+        // A claim can name any volume, so only the volume's own reference counts.
+        objects.volume_of_claim(&claim.namespace, &claim.name).is_some_and(|volume| {
+            names(volume.path(&["spec", "claimRef"]), &claim.namespace, &claim.name)
+                && ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]
+                    .into_iter()
+                    .any(|field| names(volume.path(&["spec", "csi", field]), namespace, name))
+        })
+    })
 }
 
 /// The rules that apply to every node in addition to the decisions above. They are the same as in the ClusterRole

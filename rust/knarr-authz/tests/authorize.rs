@@ -40,6 +40,14 @@ impl Objects for Held {
     fn claim_of_volume(&self, name: &str) -> Option<(String, String)> {
         (name == "pv").then(|| ("ns".to_owned(), "pvc".to_owned()))
     }
+
+    fn volume_of_claim(&self, _: &str, _: &str) -> Option<Value> {
+        Some(value(
+            r#"{"spec": {"claimRef": {"namespace": "ns", "name": "pvc"}, "csi": {
+                "nodeStageSecretRef": {"namespace": "storage", "name": "stage"},
+                "controllerPublishSecretRef": {"namespace": "storage", "name": "attach"}}}}"#,
+        ))
+    }
 }
 
 fn authorizer() -> Authorizer {
@@ -165,6 +173,7 @@ fn a_node_is_held_to_its_own() {
         "list /configmaps ns kube-root-ca.crt",
         "get /persistentvolumeclaims ns pvc",
         "get /persistentvolumes - pv",
+        "get /secrets storage stage",
         "create /serviceaccounts/token ns sa",
     ];
     for text in readable {
@@ -180,6 +189,8 @@ fn a_node_is_held_to_its_own() {
     }
     for (text, allowed) in [
         ("get /secrets other pull", false),
+        ("get /secrets storage attach", false),
+        ("update /secrets storage stage", false),
         ("list /secrets ns -", false),
         ("update /secrets ns pull", false),
         ("get /pods ns mine", true),

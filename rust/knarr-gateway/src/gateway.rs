@@ -147,6 +147,11 @@ impl Objects for Held {
         let claim = volume.path(&["spec", "claimRef"])?;
         Some((claim.str_at(&["namespace"]).to_owned(), claim.str_at(&["name"]).to_owned()))
     }
+
+    fn volume_of_claim(&self, namespace: &str, name: &str) -> Option<Value> {
+        let claim = self.0.read("", "persistentvolumeclaims", namespace, name)?;
+        self.0.read("", "persistentvolumes", "", claim.str_at(&["spec", "volumeName"]))
+    }
 }
 
 impl Gateway {
