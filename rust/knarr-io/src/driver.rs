@@ -16,9 +16,10 @@ use knarr_base::{Clock, Disk, DiskErrorKind, Instant, Net, Revision};
 use knarr_raft::{Change, Membership, Snapshot, SnapshotWriter, snapshot};
 use knarr_replica::{MemberStatus, Replica};
 use knarr_store::{Answer, Command, KeySpace, Lessor, Machine, Pin, Standing, StoreError, encode_command};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::condvar::Condvar;
 use crate::members::{Input, Members};
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
@@ -112,7 +113,7 @@ impl Shared {
     /// Adds something to the queue and wakes the Raft thread.
     pub fn tell(&self, put: impl FnOnce(&mut Queue)) {
         put(&mut self.queue.lock());
-        self.wake.notify_one();
+        self.wake.notify();
     }
 }
 
@@ -207,19 +208,19 @@ impl Driver {
         let mut queue = self.shared.queue.lock();
         if !self.replica.needs_ticks() {
             while queue.is_idle() {
-                self.shared.wake.wait(&mut queue);
+                self.shared.wake.wait_for(&mut queue, Duration::MAX);
             }
             self.ticked = std::time::Instant::now();
         }
         while queue.is_idle() {
             let left = tick.saturating_sub(self.ticked.elapsed());
-            if left.is_zero() || self.shared.wake.wait_for(&mut queue, left).timed_out() {
+            if left.is_zero() || !self.shared.wake.wait_for(&mut queue, left) {
                 break;
             }
         }
         if !queue.proposals.is_empty() {
             let company = self.taken + Duration::from_millis(UNHURRIED_SYNC_MS);
-            while queue.has_time() && !self.shared.wake.wait_until(&mut queue, company).timed_out() {}
+            while queue.has_time() && self.shared.wake.wait_until(&mut queue, company) {}
             self.taken = std::time::Instant::now();
         }
         let (waiting, bytes, closed) = (queue.waiting, queue.bytes, queue.closed);

@@ -4,6 +4,7 @@
 //! [`LocalStore`].
 
 mod clock;
+mod condvar;
 mod disk;
 pub mod dns;
 mod driver;

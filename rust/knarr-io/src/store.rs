@@ -231,7 +231,7 @@ impl LocalStore {
         self.shared.open.store(false, Ordering::SeqCst);
         self.shared.stop.store(true, Ordering::SeqCst);
         self.shared.queue.lock().closed = true;
-        self.shared.wake.notify_all();
+        self.shared.wake.notify();
         self.shared.room.notify_waiters();
         for thread in self.threads.lock().drain(..) {
             let _ = thread.join();
@@ -406,7 +406,7 @@ fn offer(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     queue.push(proposal);
     drop(queue);
     if wakes {
-        shared.wake.notify_one();
+        shared.wake.notify();
     }
     true
 }

@@ -33,10 +33,8 @@ with Cluster(controllers=()):
     if os.fork() == 0:
         os.close(writer)
         os.read(reader, 1)
-        try:
-            Cluster().start()
-        except RuntimeError as error:
-            os.write(1, str(error).encode())
+        with Cluster(controllers=()) as cluster:
+            os.write(1, cluster.client.get("namespace/default").metadata.name.encode())
         os._exit(0)
 print("stopped while the child lives", flush=True)
 os.close(writer)
@@ -58,7 +56,7 @@ def test_clients_work_after_fork(knarr_cluster: Cluster) -> None:
     assert output(CLIENTS, knarr_cluster.kubeconfig) == "default default default\n"
 
 
-def test_a_forked_child_can_start_a_cluster_unless_the_parents_was_running() -> None:
+def test_a_forked_child_can_start_a_cluster_while_the_parents_runs_or_later() -> None:
     stopped, during, after = output(CLUSTERS).splitlines()
     assert stopped == "stopped while the child lives"
-    assert during.startswith("a Cluster cannot start in a fork") and after == "default"
+    assert during == after == "default"

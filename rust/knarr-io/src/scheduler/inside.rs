@@ -19,10 +19,11 @@ use knarr_scheduler::Assignment;
 use knarr_scheduler::changes::{SUBJECTS, Subject};
 use knarr_store::{Change, KeySpace, Record, Sink};
 use knarr_value::{Str, Value, json, stored};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::{Cluster, Each, SchedulerOptions, SchedulerThread, Setup, Write, binding};
+use crate::condvar::Condvar;
 
 /// Objects read from the store at once at the start.
 const PAGE: usize = 1000;
@@ -134,7 +135,7 @@ impl Sink for Feed {
         }
         if pending.is_some() {
             drop(pending);
-            self.changed.notify_one();
+            self.changed.notify();
         }
     }
 }
@@ -156,7 +157,7 @@ impl Feed {
     fn wake(&self) {
         let _pending = self.pending.lock(); // a thread that is about to wait sees the flag, or is waiting already
         self.woken.store(true, Ordering::Release);
-        self.changed.notify_all();
+        self.changed.notify();
     }
 
     /// Passes one object on.

@@ -1,0 +1,51 @@
+//! [`Condvar`] for threads that wait for long. parking_lot's own lists its waiters in a table of the process. A forked
+//! child inherits that table without the threads, and its locks then hang.
+
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use parking_lot::MutexGuard;
+
+#[derive(Default)]
+pub struct Condvar {
+    state: std::sync::Mutex<State>,
+    notified: std::sync::Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    notifications: u64,
+    /// Without waiters, a notification needs no system call.
+    has_waiters: bool,
+}
+
+impl Condvar {
+    pub fn notify(&self) {
+        let mut state = self.state();
+        if std::mem::take(&mut state.has_waiters) {
+            state.notifications += 1;
+            drop(state);
+            self.notified.notify_all();
+        }
+    }
+
+    /// Returns whether it was notified in time.
+    pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, limit: Duration) -> bool {
+        let mut state = self.state();
+        state.has_waiters = true;
+        let seen = state.notifications;
+        drop(state);
+        MutexGuard::unlocked(guard, || {
+            let waited = self.notified.wait_timeout_while(self.state(), limit, |state| state.notifications == seen);
+            !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        })
+    }
+
+    pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, deadline: Instant) -> bool {
+        self.wait_for(guard, deadline.saturating_duration_since(Instant::now()))
+    }
+
+    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
