@@ -600,9 +600,6 @@ class Transport:
     def socket(self, on: _On, path: str, protocols: str) -> Any:
         """The result is a Channels."""
 
-    def forward(self, on: _On, path: str, port: int) -> Any:
-        """The result is a Listener. port 0: any free port."""
-
     def follow(
         self,
         completions: Completions,
@@ -741,14 +738,6 @@ class Chunks:
         """timeout: after this many seconds without data, the result is empty."""
 
 @final
-class Listener:
-    """A port on 127.0.0.1 that is forwarded to a pod."""
-
-    @property
-    def port(self) -> int: ...
-    def close(self) -> None: ...
-
-@final
 class Channels:
     """A WebSocket with numbered channels. next: (channel, bytes), or None at the end."""
 
@@ -879,6 +868,17 @@ def selector_matches(text: str, labels: Mapping[str, Any] | None) -> bool:
 
 def duration_seconds(text: str) -> float:
     """A duration in Go's format, such as `1m30s`. Raises ValueError."""
+
+@final
+class JsonPath:
+    """A template of kubectl. Raises ValueError."""
+
+    def __new__(cls, template: str) -> JsonPath: ...
+    def find(self, data: Any, allow_missing: bool) -> list[list[Any]]:
+        """What each part finds. Raises IndexError, ValueError, or TypeError("slice" or "filter", the value)."""
+
+def unquoted(text: str) -> str | None:
+    """The content of quoted text with Go's escapes. None if it is invalid."""
 
 def format_errors(format: str, value: str) -> list[str]:
     """What is wrong with a value. format: its name in declarations, such as `labelValue`. Raises KeyError."""

@@ -1,5 +1,5 @@
-"""Label selectors, durations, name formats and patches, implemented in the core, so that clients agree with the
-server. Errors are ValueErrors with Kubernetes' messages. codec.py has quantities."""
+"""Label selectors, durations, name formats, patches and JSONPath, implemented in the core, so that clients agree with
+the server. Errors are ValueErrors with Kubernetes' messages. codec.py has quantities."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from knarr._core import JsonPath as JsonPath
 from knarr._core import apply_patch as apply_patch
 from knarr._core import duration_seconds as duration_seconds
 from knarr._core import format_errors
 from knarr._core import selector_matches as selector_matches
 from knarr._core import selector_requirements as selector_requirements
+from knarr._core import unquoted as unquoted
 
 # Each returns what is wrong with a value.
 config_key = partial(format_errors, "configMapKey")

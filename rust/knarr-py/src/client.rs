@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
-use knarr_client::{Answer, Call, Client, Config, Done, Error, Exec, Follow, Forward, Login, Observer, Socket, Stream};
+use knarr_client::{Answer, Call, Client, Config, Done, Error, Exec, Follow, Login, Observer, Socket, Stream};
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -48,7 +48,6 @@ pub enum Outcome {
     Stream(Box<Stream>, bool),
     Socket(Box<Socket>),
     Channel(u8, Bytes),
-    Listener(Forward),
     Refused(Answer),
     Failed(Error),
 }
@@ -82,10 +81,6 @@ impl Outcome {
                 Py::new(py, Channels { socket: Arc::from(socket), shapes: shapes.clone() })?.into_any()
             }
             Self::Channel(channel, data) => (channel, PyBytes::new(py, &data)).into_pyobject(py)?.into_any().unbind(),
-            Self::Listener(forward) => {
-                let port = forward.port;
-                Py::new(py, Listener { port, forward: Mutex::new(Some(forward)) })?.into_any()
-            }
             Self::Refused(answer) => {
                 return Err(shapes.exception(py, answer.code, &answer.body, answer.retry_after)?);
             }
@@ -368,14 +363,6 @@ impl Transport {
         })
     }
 
-    /// Forward a local port to a pod.
-    fn forward(&self, py: Python<'_>, on: On<'_>, path: String, port: u16) -> PyResult<Py<PyAny>> {
-        let client = self.client.clone();
-        perform(py, on, &self.shapes, async move {
-            client.forward(path, port).await.map_or_else(Outcome::Failed, Outcome::Listener)
-        })
-    }
-
     /// Keep a view up to date; told(what, why) is called in the loop: changed, synced, failed.
     #[pyo3(signature = (completions, view, told, path, *, select = String::new(), accept = "application/json",
         list_accept = "application/json", page = 500))]
@@ -402,22 +389,6 @@ impl Transport {
 
 pub fn duration(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))
-}
-
-/// A port on 127.0.0.1 that is forwarded to a pod.
-#[pyclass(frozen, module = "knarr._core")]
-struct Listener {
-    #[pyo3(get)]
-    port: u16,
-    forward: Mutex<Option<Forward>>,
-}
-
-#[pymethods]
-impl Listener {
-    /// Accept no more connections.
-    fn close(&self) {
-        self.forward.lock().take();
-    }
 }
 
 /// The minimum interval between notifications of a loop. The first one is sent immediately, so only a series of them is
@@ -590,6 +561,5 @@ pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Transport>()?;
     m.add_class::<Pending>()?;
     m.add_class::<Chunks>()?;
-    m.add_class::<Listener>()?;
     m.add_class::<Channels>()
 }

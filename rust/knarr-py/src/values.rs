@@ -1,9 +1,10 @@
-//! Label selectors, durations, name formats and patches for Python, so that clients agree with the server.
+//! Label selectors, durations, name formats, patches and JSONPath for Python, so that clients agree with the server.
 
+use knarr_schema::custom::jsonpath::{self, Error};
 use knarr_schema::patch;
 use knarr_value::selector::Operator;
 use knarr_value::{LabelSelector, duration, formats};
-use pyo3::exceptions::{PyKeyError, PyValueError};
+use pyo3::exceptions::{PyIndexError, PyKeyError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 
 use crate::codec::{from_python, kind_of, to_python, types};
@@ -63,7 +64,36 @@ fn apply_patch<'py>(object: &Bound<'py, PyAny>, patch: &Bound<'py, PyAny>, how: 
     to_python(object.py(), &patched.map_err(invalid)?)
 }
 
+#[pyclass(frozen, module = "knarr._core")]
+struct JsonPath(jsonpath::JsonPath);
+
+#[pymethods]
+impl JsonPath {
+    #[new]
+    fn new(template: &str) -> PyResult<Self> {
+        jsonpath::JsonPath::template(template).map(Self).map_err(invalid)
+    }
+
+    fn find<'py>(&self, data: &Bound<'py, PyAny>, allow_missing: bool) -> PyResult<Vec<Vec<Bound<'py, PyAny>>>> {
+        let (py, data) = (data.py(), from_python(data)?);
+        match self.0.find(&data, allow_missing) {
+            Ok(found) => found.iter().map(|values| values.iter().map(|value| to_python(py, value)).collect()).collect(),
+            Err(Error::OutOfBounds(message)) => Err(PyIndexError::new_err(message)),
+            Err(Error::CannotSlice(value)) => Err(PyTypeError::new_err(("slice", to_python(py, value)?.unbind()))),
+            Err(Error::CannotFilter(value)) => Err(PyTypeError::new_err(("filter", to_python(py, value)?.unbind()))),
+            Err(Error::Other(message)) => Err(invalid(message)),
+        }
+    }
+}
+
+#[pyfunction]
+fn unquoted(text: &str) -> Option<String> {
+    jsonpath::unquote(text)
+}
+
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<JsonPath>()?;
+    module.add_function(wrap_pyfunction!(unquoted, module)?)?;
     module.add_function(wrap_pyfunction!(selector_requirements, module)?)?;
     module.add_function(wrap_pyfunction!(selector_matches, module)?)?;
     module.add_function(wrap_pyfunction!(duration_seconds, module)?)?;

@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from knarr.client.jsonpath import PathError, unquoted
 from knarr.kits.gofmt import quoted
 from knarr.kubectl.gotemplate import nodes
 from knarr.kubectl.gotemplate.functions import FUNCTIONS
+from knarr.values import unquoted
 
 _TOKEN: Final = re.compile(
     r"""(?P<space>\s+)
@@ -306,10 +306,9 @@ class _Parser:
     def _string(self, token: Token) -> str:
         if token.kind == "raw":
             return token.text[1:-1]
-        try:
-            return unquoted(token.text)
-        except PathError:
-            raise self.fail("invalid syntax") from None
+        if (text := unquoted(token.text)) is None:
+            raise self.fail("invalid syntax")
+        return text
 
 
 def _said(token: Token) -> str:

@@ -1,292 +1,407 @@
-//! [`JsonPath`]: the paths of printer columns, such as `.status.conditions[?(@.type=="Ready")].status`.
+//! [`JsonPath`]: kubectl's templates, such as `{range .items[*]}{.metadata.name}{"\n"}{end}`, and the paths of printer
+//! columns, such as `.status.conditions[?(@.type=="Ready")].status`.
 //!
-//! Source: client-go `util/jsonpath`, without its templates.
+//! Each step of a path turns a list of values into another one. Go visits the keys of a map in random order; here the
+//! order is alphabetical. Source: client-go `util/jsonpath`.
 
 use std::cmp::Ordering;
 
-use knarr_value::{Map, Str, Value};
+use knarr_value::Value;
 
-/// Filters inside of each other. Parsing and searching recurse for each.
-const FILTER_DEPTH_MAX: usize = 16;
-/// Values that one search may visit: more than an object has. Each `..` multiplies them.
+/// Ranges or filters inside of each other. Parsing and searching recurse for each.
+const DEPTH_MAX: usize = 16;
+/// Values that the search for a column may visit: more than an object has. Each `..` multiplies them.
 const VISITS_MAX: usize = 1_000_000;
 
-/// A parsed path.
+type Path = Vec<Step>;
+type Values<'v> = Vec<&'v Value>;
+
 #[derive(Clone, Debug, PartialEq)]
-pub struct JsonPath(Vec<Step>);
+pub struct JsonPath {
+    blocks: Vec<Block>,
+    has_stray_end: bool,
+}
+
+/// Text or a path. With a body: `{range PATH}BODY{end}`.
+#[derive(Clone, Debug, PartialEq)]
+struct Block(Path, Option<Vec<Block>>);
 
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
-    Field(Str),
-    /// All items, or all values.
-    All,
-    /// This value and everything below it.
-    Below,
-    /// From, to (exclusive), every how many; negative positions count from the end.
-    Range(Option<i64>, Option<i64>, i64),
-    Index(i64),
-    Filter(JsonPath, Option<(Order, Operand)>),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
-    Equal,
-    Differs,
-    Less,
-    AtMost,
-    More,
-    AtLeast,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-enum Operand {
     Constant(Value),
-    Path(JsonPath),
+    Word(String),
+    Field(String),
+    Wildcard,
+    /// `..`: everything that has children, from here down.
+    Descent,
+    Index(i64),
+    /// From, to (exclusive), every how many. Negative positions count from the end.
+    Slice([Option<i64>; 3]),
+    Union(Vec<Path>),
+    /// Without an operator, the left path must find something.
+    Filter(Path, String, Path),
+}
+
+/// Why a search has failed.
+#[derive(Debug, PartialEq)]
+pub enum Error<'v> {
+    OutOfBounds(String),
+    CannotSlice(&'v Value),
+    CannotFilter(&'v Value),
+    Other(String),
 }
 
 impl JsonPath {
-    /// None for a path that Kubernetes does not understand either.
-    pub fn parse(text: &str) -> Option<Self> {
-        let mut parser = Parser(text.trim(), 0);
-        let steps = parser.steps()?;
-        parser.0.is_empty().then_some(Self(steps))
+    /// The error is kubectl's message.
+    pub fn template(mut text: &str) -> Result<Self, String> {
+        let mut paths = Vec::new();
+        while !text.is_empty() {
+            let mut parser = Parser { rest: text, depth: 0 };
+            let is_path = parser.take("{");
+            paths.push(if is_path { parser.path()? } else { vec![Step::Constant(parser.until(|c| c == '{').into())] });
+            text = parser.rest;
+        }
+        let (blocks, has_stray_end) = nest(&mut paths.into_iter(), 0)?;
+        Ok(Self { blocks, has_stray_end })
     }
 
-    /// The first value that it finds.
-    pub fn first<'v>(&self, value: &'v Value) -> Option<&'v Value> {
-        self.find(value).into_iter().next()
+    /// A path without braces. None if Kubernetes does not understand it either.
+    pub fn parse(path: &str) -> Option<Self> {
+        Self::template(&format!("{{{path}}}")).ok()
     }
 
-    /// Everything that it finds; nothing if that takes more than [`VISITS_MAX`].
-    pub fn find<'v>(&self, value: &'v Value) -> Vec<&'v Value> {
-        self.search(value, &mut Visits(0)).unwrap_or_default()
+    /// The value for a column. None also after an error, or more than [`VISITS_MAX`] visits.
+    pub fn first<'v>(&'v self, value: &'v Value) -> Option<&'v Value> {
+        self.run(value, Search { allow_missing: true, visits_left: VISITS_MAX }).ok()?.first()?.first().copied()
     }
 
-    fn search<'v>(&self, value: &'v Value, visits: &mut Visits) -> Option<Vec<&'v Value>> {
-        let mut found = vec![value];
-        for step in &self.0 {
-            for value in std::mem::take(&mut found) {
-                step.add_matches(value, &mut found, visits)?;
-            }
-            if found.is_empty() {
-                break;
+    /// What each part of the template finds. `allow_missing`: a missing field is no error.
+    pub fn find<'v>(&'v self, value: &'v Value, allow_missing: bool) -> Result<Vec<Values<'v>>, Error<'v>> {
+        self.run(value, Search { allow_missing, visits_left: usize::MAX })
+    }
+
+    fn run<'v>(&'v self, value: &'v Value, mut search: Search) -> Result<Vec<Values<'v>>, Error<'v>> {
+        let mut found = Vec::new();
+        search.blocks(&self.blocks, value, &mut found)?;
+        if self.has_stray_end { fail("not in range, nothing to end") } else { Ok(found) }
+    }
+}
+
+/// The blocks up to an `{end}`, and whether there was one.
+fn nest(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
+    let mut blocks = Vec::new();
+    while let Some(mut path) = paths.next() {
+        let [end, range] = ["end", "range"].map(|word| Step::Word(word.into()));
+        if path.contains(&end) {
+            return Ok((blocks, true));
+        }
+        let body = if path.contains(&range) { Some(nest(paths, deeper(depth)?)?.0) } else { None };
+        path.retain(|step| *step != range);
+        blocks.push(Block(path, body));
+    }
+    Ok((blocks, false))
+}
+
+fn deeper(depth: usize) -> Result<usize, String> {
+    if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(format!("more than {DEPTH_MAX} nested ranges or filters")) }
+}
+
+fn fail<'v, T>(message: impl Into<String>) -> Result<T, Error<'v>> {
+    Err(Error::Other(message.into()))
+}
+
+struct Search {
+    allow_missing: bool,
+    visits_left: usize,
+}
+
+impl Search {
+    fn visit<'v>(&mut self, count: usize) -> Result<(), Error<'v>> {
+        let Some(left) = self.visits_left.checked_sub(count) else { return fail("too many values") };
+        self.visits_left = left;
+        Ok(())
+    }
+
+    fn blocks<'v>(&mut self, all: &'v [Block], value: &'v Value, found: &mut Vec<Values<'v>>) -> Result<(), Error<'v>> {
+        for Block(path, body) in all {
+            let values = self.walk(path, vec![value])?;
+            match body {
+                Some(body) => values.into_iter().try_for_each(|value| self.blocks(body, value, found))?,
+                None => found.push(values),
             }
         }
-        Some(found)
+        Ok(())
     }
-}
 
-/// How many values a search has visited.
-struct Visits(usize);
-
-impl Visits {
-    /// None: too many.
-    fn add(&mut self, count: usize) -> Option<()> {
-        self.0 += count;
-        (self.0 <= VISITS_MAX).then_some(())
+    fn walk<'v>(&mut self, path: &'v [Step], values: Values<'v>) -> Result<Values<'v>, Error<'v>> {
+        self.visit(1 + path.len() + values.len())?;
+        path.iter().try_fold(values, |values, step| self.step(step, &values))
     }
-}
 
-impl Step {
-    fn add_matches<'v>(&self, value: &'v Value, found: &mut Vec<&'v Value>, visits: &mut Visits) -> Option<()> {
-        let items = value.as_list().unwrap_or_default();
-        let position = |at: i64| if at < 0 { at + items.len() as i64 } else { at };
-        let before = found.len();
-        match self {
-            Step::Field(name) => found.extend(value.get(name)),
-            Step::All => found.extend(below(value)),
-            Step::Below => {
-                found.push(value);
-                visits.add(1)?;
-                return below(value).try_for_each(|inner| self.add_matches(inner, found, visits));
-            }
-            Step::Index(at) => found.extend(usize::try_from(position(*at)).ok().and_then(|at| items.get(at))),
-            Step::Range(from, to, step) => {
-                let count = items.len() as i64;
-                let (from, to) = (position(from.unwrap_or(0)).max(0), position(to.unwrap_or(count)).min(count));
-                let chosen = (from..to).step_by(usize::try_from(*step).unwrap_or(1).max(1));
-                found.extend(chosen.filter_map(|at| items.get(at as usize)));
-            }
-            Step::Filter(left, right) => {
-                for item in below(value) {
-                    visits.add(1)?;
-                    if holds(item, left, right, visits)? {
-                        found.push(item);
-                    }
+    fn step<'v>(&mut self, step: &'v Step, values: &[&'v Value]) -> Result<Values<'v>, Error<'v>> {
+        let mut found = Vec::new();
+        match step {
+            Step::Constant(text @ Value::Str(_)) => found.push(text),
+            Step::Word(word) => return fail(format!("unrecognized identifier {word}")),
+            Step::Union(paths) => {
+                for path in paths {
+                    found.extend(self.walk(path, values.to_vec())?);
                 }
             }
+            _ => values.iter().try_for_each(|value| self.add_matches(step, value, &mut found))?,
         }
-        visits.add(found.len() - before)
+        match step {
+            Step::Field(name) if found.is_empty() && !values.is_empty() && !self.allow_missing => {
+                fail(format!("{name} is not found"))
+            }
+            _ => Ok(found),
+        }
+    }
+
+    fn add_matches<'v>(&mut self, step: &'v Step, value: &'v Value, found: &mut Values<'v>) -> Result<(), Error<'v>> {
+        let before = found.len();
+        match (step, value) {
+            (Step::Constant(constant), _) => found.push(constant),
+            (Step::Field(name), _) => found.extend(value.get(name)),
+            (Step::Wildcard, _) => found.extend(children(value)),
+            (Step::Descent, _) => {
+                let children = children(value);
+                self.visit(children.len())?;
+                found.extend((!children.is_empty()).then_some(value));
+                return children.into_iter().try_for_each(|child| self.add_matches(step, child, found));
+            }
+            (Step::Filter(left, operator, right), Value::List(items)) => {
+                for item in items {
+                    found.extend(self.accepts(item, left, operator, right)?.then_some(item));
+                }
+            }
+            (Step::Filter(..), _) => return Err(Error::CannotFilter(value)),
+            (Step::Index(at), Value::List(items)) => {
+                found.extend(slice(items, [Some(*at), at.checked_add(1).filter(|end| *end != 0), None])?);
+            }
+            (Step::Slice(bounds), Value::List(items)) => found.extend(slice(items, *bounds)?),
+            (_, Value::Null) => {}
+            _ => return Err(Error::CannotSlice(value)),
+        }
+        self.visit(found.len() - before)
+    }
+
+    fn accepts<'v>(&mut self, item: &'v Value, left: &'v Path, sign: &str, right: &'v Path) -> Result<bool, Error<'v>> {
+        if sign.is_empty() {
+            // Go tests what a failed step returns, which is its input, unless a field is missing.
+            return match self.walk(left, vec![item]) {
+                Err(Error::Other(_)) => self.visit(1).map(|()| false),
+                found => Ok(found.map_or(true, |found| !found.is_empty())),
+            };
+        }
+        let mut sides = Vec::new();
+        for path in [left, right] {
+            match self.walk(path, vec![item])?[..] {
+                [] => return Ok(false),
+                [side] => sides.push(side),
+                _ => return fail("can only compare one element at a time"),
+            }
+        }
+        let test = match sign {
+            "==" => Ordering::is_eq,
+            "!=" => Ordering::is_ne,
+            "<" => Ordering::is_lt,
+            "<=" => Ordering::is_le,
+            ">" => Ordering::is_gt,
+            ">=" => Ordering::is_ge,
+            _ => return fail(format!("unrecognized filter operator {sign}")),
+        };
+        Ok(test(match (sides[0], sides[1]) {
+            (Value::Int(left), Value::Int(right)) => left.cmp(right),
+            (Value::Float(left), Value::Float(right)) => left.partial_cmp(right).unwrap_or(Ordering::Greater),
+            (Value::Str(left), Value::Str(right)) => left.as_bytes().cmp(right.as_bytes()),
+            (Value::Bool(left), Value::Bool(right)) if matches!(sign, "==" | "!=") => left.cmp(right),
+            (Value::Null | Value::List(_) | Value::Map(_), _)
+            | (_, Value::Null | Value::List(_) | Value::Map(_))
+            | (Value::Bool(_), Value::Bool(_)) => return fail("invalid type for comparison"),
+            _ => return fail("incompatible types for comparison"),
+        }))
     }
 }
 
-fn below(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_list().unwrap_or_default().iter().chain(value.as_map().into_iter().flat_map(Map::values))
+fn children(value: &Value) -> Values<'_> {
+    let Some(map) = value.as_map() else { return value.as_list().unwrap_or_default().iter().collect() };
+    let mut entries: Vec<_> = map.iter().collect();
+    entries.sort_unstable_by_key(|(key, _)| key.as_bytes());
+    entries.into_iter().map(|(_, child)| child).collect()
 }
 
-fn holds(item: &Value, left: &JsonPath, right: &Option<(Order, Operand)>, visits: &mut Visits) -> Option<bool> {
-    let Some(left) = left.search(item, visits)?.first().copied() else { return Some(false) };
-    let Some((order, right)) = right else { return Some(true) };
-    let right = match right {
-        Operand::Constant(value) => Some(value),
-        Operand::Path(path) => path.search(item, visits)?.first().copied(),
-    };
-    let Some(right) = right else { return Some(false) };
-    let compared = match (left.as_f64(), right.as_f64()) {
-        (Some(left), Some(right)) => left.partial_cmp(&right),
-        _ => match (left.as_str(), right.as_str()) {
-            (Some(left), Some(right)) => Some(left.cmp(right)),
-            _ => (left == right).then_some(Ordering::Equal),
-        },
-    };
-    Some(match order {
-        Order::Equal => compared == Some(Ordering::Equal),
-        Order::Differs => compared != Some(Ordering::Equal),
-        Order::Less => compared == Some(Ordering::Less),
-        Order::AtMost => matches!(compared, Some(Ordering::Less | Ordering::Equal)),
-        Order::More => compared == Some(Ordering::Greater),
-        Order::AtLeast => matches!(compared, Some(Ordering::Greater | Ordering::Equal)),
-    })
+fn slice(items: &[Value], [start, end, step]: [Option<i64>; 3]) -> Result<Values<'_>, Error<'_>> {
+    let size = items.len() as i64;
+    let [start, end] = [start.unwrap_or(0), end.unwrap_or(size)].map(|at| if at < 0 { at + size } else { at });
+    if start == end {
+        return Ok(Vec::new());
+    }
+    if !(0..size).contains(&start) || !(0..=size).contains(&end) {
+        let wrong = if (0..size).contains(&start) { end.saturating_sub(1) } else { start };
+        return Err(Error::OutOfBounds(format!("array index out of bounds: index {wrong}, length {size}")));
+    }
+    match step.unwrap_or(1) {
+        _ if start > end => fail(format!("starting index {start} is greater than ending index {end}")),
+        ..=0 => fail("step must be > 0"),
+        step => Ok(items[start as usize..end as usize].iter().step_by(step as usize).collect()),
+    }
 }
 
-/// What is left to parse, and the number of open filters.
-struct Parser<'t>(&'t str, usize);
+struct Parser<'t> {
+    rest: &'t str,
+    depth: usize,
+}
 
 impl<'t> Parser<'t> {
     fn take(&mut self, prefix: &str) -> bool {
-        let rest = self.0.strip_prefix(prefix);
-        self.0 = rest.unwrap_or(self.0);
-        rest.is_some()
+        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
     }
 
-    fn steps(&mut self) -> Option<Vec<Step>> {
+    fn until(&mut self, is_end: impl FnMut(char) -> bool) -> &'t str {
+        let taken;
+        (taken, self.rest) = self.rest.split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
+        taken
+    }
+
+    fn inner(&self, path: &str) -> Result<Path, String> {
+        Parser { rest: &format!("{path}}}"), depth: deeper(self.depth)? }.path()
+    }
+
+    /// Up to and with the closing brace.
+    fn path(&mut self) -> Result<Path, String> {
         let mut steps = Vec::new();
-        self.take("$");
-        loop {
-            if self.take("..") {
-                steps.push(Step::Below);
-                if !self.0.starts_with('[') {
-                    steps.push(self.name()?);
+        let begins_word = |c: char| c == '_' || c.is_alphanumeric();
+        while !self.take("}") {
+            match self.rest.chars().next() {
+                None | Some('\r' | '\n') => return Err("unclosed action".into()),
+                Some(' ' | '@' | '$') => self.rest = &self.rest[1..],
+                _ if self.take("[?(") => steps.push(self.filter()?),
+                _ if self.take("[") => steps.extend(self.brackets()?),
+                _ if self.take("..") => {
+                    if steps.last() == Some(&Step::Descent) {
+                        return Err("invalid multiple recursive descent".into());
+                    }
+                    steps.push(Step::Descent);
+                    steps.extend(self.rest.starts_with(begins_word).then(|| self.field()));
                 }
-            } else if self.take(".") {
-                if self.0.is_empty() {
-                    return Some(steps); // the whole object
+                _ if self.take(".") => steps.push(self.field()),
+                Some(quote @ ('"' | '\'')) => steps.push(Step::Constant(self.quoted(quote)?.into())),
+                Some('+' | '-' | '0'..='9') => steps.push(Step::Constant(self.number()?)),
+                Some(c) if begins_word(c) => {
+                    let word = self.word();
+                    steps.push(
+                        word.parse().map_or_else(|_| Step::Word(word.into()), |b| Step::Constant(Value::Bool(b))),
+                    );
                 }
-                if !self.0.starts_with('[') {
-                    steps.push(self.name()?);
-                }
-            } else if self.take("[") {
-                steps.push(self.bracket()?);
-            } else {
-                return Some(steps);
+                Some(c) => return Err(format!("unrecognized character in action: U+{:04X} '{c}'", u32::from(c))),
             }
         }
+        Ok(steps)
     }
 
-    fn name(&mut self) -> Option<Step> {
-        if self.take("*") {
-            return Some(Step::All);
+    fn word(&mut self) -> &'t str {
+        let mut is_escaped = false;
+        self.until(|c| {
+            let is_end = !is_escaped && " \t\r\n.,[]$@{}".contains(c);
+            is_escaped = !is_escaped && c == '\\';
+            is_end
+        })
+    }
+
+    fn field(&mut self) -> Step {
+        let name = self.word();
+        if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }
+    }
+
+    fn number(&mut self) -> Result<Value, String> {
+        let mut is_first = true;
+        let text = self.until(|c| !std::mem::take(&mut is_first) && c != '.' && !c.is_ascii_digit());
+        let number = text.parse().map(Value::Int).or_else(|_| text.parse().map(Value::Float));
+        number.map_err(|_| format!("cannot parse number {text}"))
+    }
+
+    fn quoted(&mut self, quote: char) -> Result<String, String> {
+        let (whole, mut before) = (self.rest, '\\');
+        let length = self.until(|c| (std::mem::replace(&mut before, c) != '\\' && c == quote) || c == '\n').len();
+        if !self.take(&quote.to_string()) {
+            return Err("unterminated quoted string".into());
         }
-        let mut name = String::new();
-        let mut chars = self.0.char_indices();
-        let end = loop {
-            match chars.next() {
-                Some((_, '\\')) => name.push(chars.next()?.1),
-                Some((at, '.' | '[' | ']' | ')' | ' ' | '=' | '!' | '<' | '>')) => break at,
-                Some((_, c)) => name.push(c),
-                None => break self.0.len(),
-            }
+        let text = &whole[..=length];
+        unquote(text).ok_or_else(|| format!("unquote string {text} error invalid syntax"))
+    }
+
+    fn brackets(&mut self) -> Result<Path, String> {
+        let text = self.until(|c| c == ']' || c == '\n');
+        if !self.take("]") {
+            return Err("unterminated array".into());
+        }
+        if text.contains(',') {
+            let paths = text.split(',').map(|part| self.inner(&format!("[{}]", part.trim_matches(' '))));
+            return Ok(vec![Step::Union(paths.collect::<Result<_, _>>()?)]);
+        }
+        if let Some(key) = text.strip_prefix('\'').and_then(|key| key.strip_suffix('\'')).filter(|k| !k.contains('\''))
+        {
+            return self.inner(&format!(".{key}"));
+        }
+        let parts: Vec<&str> = if text == "*" { ":" } else { text }.split(':').collect();
+        let is_number = |part: &&str| part.strip_prefix('-').unwrap_or(part).bytes().all(|c| c.is_ascii_digit());
+        if parts.len() > 3 || !parts.iter().all(is_number) {
+            return Err(format!("invalid array index {text}"));
+        }
+        let mut bounds = [None; 3];
+        for (bound, part) in bounds.iter_mut().zip(&parts).filter(|(_, part)| !part.is_empty()) {
+            *bound = Some(part.parse().map_err(|_| format!("array index {part} is not a number"))?);
+        }
+        Ok(vec![if parts.len() == 1 { Step::Index(bounds[0].unwrap_or(0)) } else { Step::Slice(bounds) }])
+    }
+
+    /// Up to the first `)` outside of the first pair of quotes.
+    fn filter(&mut self) -> Result<Step, String> {
+        let (mut quote, mut is_closed, mut before) = (None, false, '(');
+        let text = self.until(|c| {
+            is_closed |= std::mem::replace(&mut before, c) != '\\' && quote == Some(c);
+            quote = quote.or(matches!(c, '"' | '\'').then_some(c));
+            c == '\n' || (c == ')' && quote.is_some() == is_closed)
+        });
+        if !self.take(")") {
+            return Err("unterminated filter".into());
+        }
+        if !self.take("]") {
+            return Err("unclosed array expect ]".into());
+        }
+        let (mut parts, is_operator) = (Parser { rest: text, depth: 0 }, |c| "!<>=".contains(c));
+        let (left, operator) = (parts.until(is_operator), parts.until(|c| !is_operator(c)));
+        if left.is_empty() || parts.rest.is_empty() {
+            return Ok(Step::Filter(self.inner(text)?, String::new(), Vec::new()));
+        }
+        Ok(Step::Filter(self.inner(left)?, operator.into(), self.inner(parts.rest)?))
+    }
+}
+
+/// The content of text in single or double quotes, with Go's escapes.
+pub fn unquote(text: &str) -> Option<String> {
+    let quote = text.chars().next()?;
+    let (mut rest, mut content) = (text.strip_prefix(quote)?.strip_suffix(quote)?, String::new());
+    while let Some(at) = rest.find(['\\', quote]) {
+        content += &rest[..at];
+        rest = rest[at..].strip_prefix('\\')?;
+        let code = |from: usize, to: usize, radix: u32| {
+            let digits = rest.get(from..to).filter(|digits| !digits.starts_with('+'))?;
+            Some((char::from_u32(u32::from_str_radix(digits, radix).ok()?)?, to))
         };
-        self.0 = &self.0[end..];
-        (!name.is_empty()).then(|| Step::Field(Str::from(name)))
-    }
-
-    fn bracket(&mut self) -> Option<Step> {
-        if self.take("?(") {
-            let left = JsonPath(self.operand()?);
-            let right = match self.order() {
-                Some(order) => Some((order, self.constant()?)),
-                None => None,
-            };
-            self.0 = self.0.trim_start();
-            return (self.take(")") && self.take("]")).then_some(Step::Filter(left, right));
-        }
-        if let Some(quote) = self.0.chars().next().filter(|c| matches!(c, '\'' | '"')) {
-            let text = self.quoted(quote)?;
-            return self.take("]").then_some(Step::Field(Str::from(text)));
-        }
-        let (inner, rest) = self.0.split_once(']')?;
-        self.0 = rest;
-        if inner == "*" {
-            return Some(Step::All);
-        }
-        let number = |text: &str| match text.trim() {
-            "" => Some(None),
-            text => text.parse::<i64>().ok().map(Some),
+        let (c, length) = match rest.chars().next()? {
+            'x' => code(1, 3, 16)?,
+            'u' => code(1, 5, 16)?,
+            'U' => code(1, 9, 16)?,
+            '0'..='7' => code(0, 3, 8)?,
+            c if c == quote || c == '\\' => (c, c.len_utf8()),
+            c => (char::from(b"\x07\x08\x0c\n\r\t\x0b"["abfnrtv".find(c)?]), 1),
         };
-        let parts: Vec<&str> = inner.split(':').collect();
-        match parts[..] {
-            [only] => number(only)?.map(Step::Index),
-            [from, to] => Some(Step::Range(number(from)?, number(to)?, 1)),
-            [from, to, step] => Some(Step::Range(number(from)?, number(to)?, number(step)?.unwrap_or(1))),
-            _ => None,
-        }
+        content.push(c);
+        rest = &rest[length..];
     }
-
-    /// `@.type`
-    fn operand(&mut self) -> Option<Vec<Step>> {
-        self.0 = self.0.trim_start();
-        (self.take("@") && self.1 < FILTER_DEPTH_MAX).then_some(())?;
-        self.1 += 1;
-        let steps = self.steps();
-        self.1 -= 1;
-        steps
-    }
-
-    fn order(&mut self) -> Option<Order> {
-        self.0 = self.0.trim_start();
-        let orders = [
-            ("==", Order::Equal),
-            ("!=", Order::Differs),
-            ("<=", Order::AtMost),
-            (">=", Order::AtLeast),
-            ("<", Order::Less),
-            (">", Order::More),
-        ];
-        orders.into_iter().find(|(text, _)| self.take(text)).map(|(_, order)| order)
-    }
-
-    fn constant(&mut self) -> Option<Operand> {
-        self.0 = self.0.trim_start();
-        if self.0.starts_with('@') {
-            return Some(Operand::Path(JsonPath(self.operand()?)));
-        }
-        if let Some(quote) = self.0.chars().next().filter(|c| matches!(c, '\'' | '"')) {
-            return Some(Operand::Constant(Value::from(self.quoted(quote)?)));
-        }
-        let (word, rest) = self.0.split_at(self.0.find([')', ' '])?);
-        self.0 = rest;
-        Some(Operand::Constant(match word {
-            "true" => Value::Bool(true),
-            "false" => Value::Bool(false),
-            number => number.parse().map(Value::Int).or_else(|_| number.parse().map(Value::Float)).ok()?,
-        }))
-    }
-
-    fn quoted(&mut self, quote: char) -> Option<String> {
-        let mut text = String::new();
-        let mut chars = self.0.char_indices().skip(1);
-        loop {
-            match chars.next()? {
-                (_, '\\') => text.push(chars.next()?.1),
-                (at, c) if c == quote => {
-                    self.0 = &self.0[at + 1..];
-                    return Some(text);
-                }
-                (_, c) => text.push(c),
-            }
-        }
-    }
+    Some(content + rest)
 }
 
 #[cfg(test)]
@@ -298,7 +413,7 @@ mod tests {
     fn columns_are_found() {
         let object = value!({"spec": {"a.b": 1, "list": [{"t": "x", "n": 3}, {"t": "y", "n": 5}]}, "m": {"z": true}});
         let cases = [
-            (".spec['a.b']", "[1]"),
+            (r".spec['a\.b']", "[1]"),
             (r".spec.a\.b", "[1]"),
             ("$.spec.list[0].t", r#"["x"]"#),
             (".spec.list[-1].n", "[5]"),
@@ -313,27 +428,28 @@ mod tests {
         ];
         for (path, expected) in cases {
             let found = JsonPath::parse(path).unwrap_or_else(|| panic!("{path}"));
-            let found: Value = found.find(&object).into_iter().cloned().collect();
+            let found: Value = found.find(&object, true).unwrap().concat().into_iter().cloned().collect();
             assert_eq!(found.to_string(), expected, "{path}");
         }
-        for path in [".a[", ".a[?(@.b==", "a b", ".a[x]"] {
+        for path in [".a[", ".a[?(@.b==", ".a ?", ".a[x]"] {
             assert_eq!(JsonPath::parse(path), None, "{path}");
         }
     }
 
     #[test]
-    fn nested_filters_are_limited() {
-        let nested = |depth: usize| JsonPath::parse(&format!(".a{}{}", "[?(@".repeat(depth), ")]".repeat(depth)));
-        assert!(nested(FILTER_DEPTH_MAX).is_some());
-        assert_eq!(nested(100_000), None);
+    fn nested_ranges_are_limited() {
+        let nested = |depth: usize| JsonPath::template(&"{range .a}".repeat(depth));
+        assert!(nested(DEPTH_MAX).is_ok());
+        assert_eq!(nested(100_000).unwrap_err(), "more than 16 nested ranges or filters");
     }
 
     #[test]
-    fn a_search_that_multiplies_its_matches_finds_nothing() {
+    fn a_column_that_multiplies_its_matches_is_empty() {
         let object = (0..100).fold(value!(1), |inner, _| value!({"a": inner}));
-        let count = |path: &str| JsonPath::parse(path).expect("a path").find(&object).len();
-        assert_eq!(count("..a..a"), 99 * 100 / 2);
-        assert_eq!(count(&"..a".repeat(20)), 0);
-        assert_eq!(count(&format!("{}{}", "..[?(@".repeat(16), ")]".repeat(16))), 0);
+        let has_value = |path: &str| JsonPath::parse(path).expect("a path").first(&object).is_some();
+        assert!(has_value("..a..a"));
+        assert!(!has_value(&"..a".repeat(20)));
+        assert!(!has_value(&"['a','a']".repeat(40)));
+        assert!(!has_value(&format!("{}.a", "range ..a}{".repeat(16))));
     }
 }
