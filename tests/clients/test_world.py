@@ -20,7 +20,6 @@ from knarr.codec import yaml_load_all
 
 WORLD = Path(os.environ.get("WORLD", ROOT.parent / "shared" / "world"))
 ALONE = 7  # so many projects, the first ones, need no custom resources
-MISSING = {"APIService"}
 DONE = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "0.1"}
 
 
@@ -33,10 +32,10 @@ def projects() -> dict[str, str]:
 
 
 def documents(project: str) -> Iterator[dict[str, Any]]:
-    """Those that Kubernetes accepted and knarr has the kinds of. Pods of Jobs end on hollow nodes."""
+    """Those that Kubernetes accepted. Pods of Jobs end on hollow nodes."""
     golden = set((WORLD / "golden.txt").read_text().splitlines())
     for document in yaml_load_all((WORLD / f"{project}.yaml").read_bytes()):
-        if not document or document["kind"] in MISSING:
+        if not document:
             continue
         name = document.get("metadata", {}).get("name", "")
         if f"{project} {document['apiVersion']} {document['kind']} {name}" not in golden:

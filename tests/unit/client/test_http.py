@@ -229,10 +229,10 @@ async def test_a_follower_returns_as_soon_as_its_client_reaches_the_server() -> 
     async with HttpClient(Connection((f"http://127.0.0.1:{port}",))) as client:
         follower = Follower(client, PODS, View([]), lambda: None)
         running = asyncio.create_task(follower.run())
-        await until(lambda: follower.failures >= 3)
+        await until(lambda: follower.failures >= 4)
         async with serving(handler, port):
             await client.get(PODS, "a", "n")
-            async with asyncio.timeout(3):  # its own next attempt would be after 3.2 s or more
+            async with asyncio.timeout(6):  # its own next attempt would be after 6.4 s or more
                 await follower.synced.wait()
             running.cancel()
 
