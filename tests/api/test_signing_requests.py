@@ -137,6 +137,8 @@ def test_cluster_info_is_the_only_object_that_anonymous_clients_read(shared: Tar
     for name in ("cluster-info", "other"):
         ensure(shared, public, name, data={"kubeconfig": "x"})
     assert shared.http("GET", f"{public}/cluster-info", certified=False).json()["data"] == {"kubeconfig": "x"}
+    unsent_body = {"Content-Length": "10", "Connection": "close"}  # waiting for it would hold a seat
+    assert shared.http("GET", f"{public}/cluster-info", headers=unsent_body, certified=False).code == 200
     for method, path in (
         ("GET", public),
         ("GET", f"{public}/other"),

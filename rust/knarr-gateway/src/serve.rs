@@ -492,7 +492,8 @@ impl Gateway {
             name: found.name.as_ref().into(),
             subresource: found.subresource.as_ref().into(),
             user: call.user.clone(),
-            body: body.read(self.body_bytes_max).await?,
+            // Anybody may get cluster-info, and must not keep a seat by sending a body slowly.
+            body: if verb == Verb::Get { Bytes::new() } else { body.read(self.body_bytes_max).await? },
             content_type: header(headers, &CONTENT_TYPE).into(),
             accept,
             options,
