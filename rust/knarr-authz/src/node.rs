@@ -203,7 +203,8 @@ pub(crate) fn authorize(
             _ => Err(String::new()),
         },
         ("", "secrets") => read(ReferenceKind::Secret).or_else(|why| {
-            let is_read = matches!(verb, "get" | "list" | "watch") && subresource.is_empty() && !name.is_empty();
+            let is_one = !namespace.is_empty() && !name.is_empty() && subresource.is_empty();
+            let is_read = is_one && matches!(verb, "get" | "list" | "watch");
             if is_read && is_volume_secret(objects, node, namespace, name) { Ok(()) } else { Err(why) }
         }),
         ("", "configmaps") => read(ReferenceKind::ConfigMap),

@@ -45,6 +45,7 @@ impl Objects for Held {
         Some(value(
             r#"{"spec": {"claimRef": {"namespace": "ns", "name": "pvc"}, "csi": {
                 "nodeStageSecretRef": {"namespace": "storage", "name": "stage"},
+                "nodeExpandSecretRef": {"name": "anywhere"},
                 "controllerPublishSecretRef": {"namespace": "storage", "name": "attach"}}}}"#,
         ))
     }
@@ -190,6 +191,7 @@ fn a_node_is_held_to_its_own() {
     for (text, allowed) in [
         ("get /secrets other pull", false),
         ("get /secrets storage attach", false),
+        ("list /secrets - anywhere", false),
         ("update /secrets storage stage", false),
         ("list /secrets ns -", false),
         ("update /secrets ns pull", false),

@@ -170,6 +170,8 @@ class CsiVolume:
     async def _secrets(self, field: str) -> dict[str, str]:
         if not (reference := self._source.get(field)):
             return {}
+        if not (reference.get("namespace") and reference.get("name")):  # the server does not check nodeStageSecretRef
+            raise VolumeError(f"{field} must have a namespace and a name")
         where = f"{field} {reference['namespace']}/{reference['name']}"
         try:
             secret = await self._manager.client.get(SECRETS, reference["name"], reference["namespace"])
