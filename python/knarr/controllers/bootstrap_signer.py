@@ -23,6 +23,8 @@ _NAMESPACE: Final = "kube-public"
 _NAME: Final = "cluster-info"
 _TOKEN_TYPE: Final = "bootstrap.kubernetes.io/token"
 _SIGNATURE: Final = "jws-kubeconfig-"
+_MANAGED: Final = "knarr.dev/managed"
+"""An annotation of the ConfigMap that this controller has created. Any other keeps its kubeconfig."""
 _RETRY_SECONDS: Final = 5.0
 
 
@@ -66,13 +68,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if isinstance(found, ApiError) and not isinstance(found, NotFound):
         return Plan(requeue_after=_RETRY_SECONDS, report=[f"{_NAME} cannot be read: {found}"])
     current = {} if isinstance(found, ApiError) else found.get("data") or {}
-    kubeconfig = _kubeconfig(views) or current.get("kubeconfig")
+    is_managed = isinstance(found, ApiError) or _MANAGED in (found["metadata"].get("annotations") or {})
+    kubeconfig = (_kubeconfig(views) if is_managed else "") or current.get("kubeconfig")
     if not kubeconfig:
         return plan
     data = {name: value for name, value in current.items() if not name.startswith(_SIGNATURE)}
     data |= {"kubeconfig": kubeconfig} | {_SIGNATURE + token.id: _signature(kubeconfig, token) for token in tokens}
     if isinstance(found, ApiError):
-        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": _NAME}, "data": data}
+        metadata = {"name": _NAME, "annotations": {_MANAGED: "true"}}
+        body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data}
         plan.writes += [Write("create", CONFIG_MAPS, _NAMESPACE, body=body)] if tokens else []
     elif data != current:
         plan.writes.append(Write("update", CONFIG_MAPS, _NAMESPACE, _NAME, {**found, "data": data}))

@@ -24,9 +24,9 @@ def token(id: str = "joshua", namespace: str = "kube-system", **more: str) -> di
     }
 
 
-def test_the_signature_is_that_of_kubernetes() -> None:
+def test_a_users_cluster_info_keeps_its_data_and_is_signed_as_by_kubernetes() -> None:
     """The values are those of k8s.io/cluster-bootstrap's own test."""
-    w = World(bootstrap_signer.CONTROLLER)
+    w = World(bootstrap_signer.CONTROLLER, settings=SETTINGS)
     data = {"kubeconfig": "Hello from the other side. I must have called a thousand times.", "other": "stays"}
     metadata = {"name": "cluster-info", "namespace": "kube-public"}
     w.put(CONFIG_MAPS, {"metadata": metadata, "data": data | {"jws-kubeconfig-gone00": "x"}})
