@@ -12,6 +12,7 @@ import pytest
 from clusters import Cluster
 from knarr import Client
 from knarr.client import BadRequest
+from knarr.client.errors import InputError
 from knarr.sdk.streams import STDERR, STDOUT
 from knarr.sdk.sync import SyncClient
 
@@ -90,6 +91,19 @@ def test_a_port_of_a_pod_is_one_of_this_machine(client: SyncClient) -> None:
     with client.port_forward("pod/talk", 9090) as port, socket.create_connection(("127.0.0.1", port), 10) as echo:
         echo.sendall(b"there and back" * 1000)
         assert echo.makefile("rb").read(14_000) == b"there and back" * 1000
+
+
+@pytest.mark.parametrize("port, local", [(99999, 0), ("http", 0), (8080, 99999)])
+def test_a_port_out_of_range_is_rejected(client, port, local):
+    with pytest.raises(InputError, match="a port is a number"), client.port_forward("talk", port, local_port=local):
+        pass
+
+
+def test_a_copy_of_a_parent_directory_stays_in_its_destination(client, tmp_path):
+    client.exec("talk", ["mkdir", "-p", "/tmp/parent/child"])
+    (tmp_path / "out").mkdir()
+    client.cp("talk:/tmp/parent/child/..", tmp_path / "out")
+    assert [str(path.relative_to(tmp_path)) for path in sorted(tmp_path.rglob("*"))] == ["out", "out/child"]
 
 
 def test_a_service_stands_for_its_pod(client: SyncClient) -> None:

@@ -59,6 +59,8 @@ def _write_exactly(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, 
         raise UnsafeArchiveError(f"{member.name} is not a file, directory or link")
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.issym():
+        if path == root:  # the next copy to this destination would follow it
+            raise UnsafeArchiveError(f"{member.name} is a symbolic link: copy its target, {member.linkname}")
         # Normalized, because `..` after another link would not lead where it seems to.
         link = os.path.normpath(member.linkname)
         if os.path.isabs(link) or not Path(os.path.normpath(path.parent / link)).is_relative_to(root.parent):

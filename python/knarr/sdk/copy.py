@@ -36,7 +36,8 @@ async def copy(
     def run() -> None:
         container = Container(start, lambda _, data: output.extend(data))
         if inside[0] is source:
-            ended = download(container, str(path), Path(to, path.name) if os.path.isdir(to) else Path(to))
+            is_inside = os.path.isdir(to) and path.name != ".."
+            ended = download(container, str(path), Path(to, path.name) if is_inside else Path(to))
         else:
             local = Path(source)
             local.lstat()

@@ -45,6 +45,7 @@ def test_files_and_links_arrive_under_the_new_name(tmp_path: Path) -> None:
         [("d/soft", SYMTYPE, "../other"), ("d/hard", LNKTYPE, "d/soft"), ("d/hard", REGTYPE, "x")],
         [("d/soft", SYMTYPE, "/absolute")],
         [("d/soft", SYMTYPE, "../..")],
+        [("d", SYMTYPE, "other")],
         [("d/device", CHRTYPE, "")],
     ],
 )
