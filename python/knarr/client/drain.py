@@ -164,7 +164,14 @@ async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Pr
                 warn(f"error when evicting {which} (will retry after 5s): {error.message}")
                 attempts.append((time.monotonic() + _RETRY_SECONDS, pod))
             except ApiError as error:
-                yield f"error when evicting {which}: {error.message}"
+                if not any(cause.get("reason") == "NamespaceTerminating" for cause in error.causes()):
+                    yield f"error when evicting {which}: {error.message}"
+                elif "deletionTimestamp" in pod["metadata"]:  # it cannot be evicted, but it is leaving
+                    leaving += [] if options.dry_run else [pod]
+                else:
+                    which = f'pod "{name}" from terminating namespace "{namespace}"'
+                    warn(f"error when evicting {which} (will retry after 5s): {error.message}")
+                    attempts.append((time.monotonic() + _RETRY_SECONDS, pod))
             else:
                 leaving += [] if options.dry_run else [pod]
         leaving = await _remaining(http, leaving, options, say, "evicted")
@@ -208,7 +215,10 @@ async def _remaining(
             current = None
         if current is None or current["metadata"]["uid"] != meta["uid"]:
             say(f"pod/{meta['name']} {operation}")
-        elif not is_overdue(current, options):
+        elif is_overdue(current, options):
+            seconds = options.skip_wait_for_delete_timeout
+            say(f'pod "{meta["name"]}" has DeletionTimestamp older than {seconds} seconds, skipping')
+        else:
             remaining.append(pod)
     return remaining
 
