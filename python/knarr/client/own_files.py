@@ -93,7 +93,8 @@ class Builder:
                 continue
             if key.kind != "scalar":
                 raise FileError(key.line, "a key must be a text: put a value that begins with `{` in quotes")
-            name = self.scalar(key)
+            # In `{a:, b: 1}`, go-yaml takes the colon as part of the key.
+            name = key.text[:-1] if key.plain and key.text.endswith(":") and is_null(value) else self.scalar(key)
             name = name if isinstance(name, str) else json.dumps(name)
             if name in fields:
                 self.on_duplicate(name, key.line)

@@ -22,6 +22,10 @@ def read(text: bytes) -> list[Any]:
 
 
 def _scalar(node: YamlNode) -> Any:
+    if node.plain and node.tag is None and re.fullmatch(r"[-+]?[1-9][0-9]{0,99}", node.text):
+        return int(node.text)  # also beyond 64 bits
+    if node.plain and re.fullmatch(r"[-+]?\.(inf|Inf|INF)", node.text):
+        return float(node.text.replace(".", ""))
     if node.tag is not None or is_null(node) or re.fullmatch(f"{_BOOLEAN}|{_INTEGER}", node.text):
         return node.value()
     return float(node.text.replace("_", "")) if node.plain and re.fullmatch(_FLOAT, node.text) else node.text

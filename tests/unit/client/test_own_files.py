@@ -36,7 +36,8 @@ def file(tmp_path):
 
 def test_scalars_in_a_scenario_are_those_of_pyyaml():
     short = ("".join(signs) for size in (1, 2, 3, 4) for signs in itertools.product("018._e+x", repeat=size))
-    texts = [*WORDS.split(), *(text for text in short if not text.lstrip("+").startswith("0x_"))]
+    rare = [".inf", "-.Inf", "9" * 20, "{a:}", "{a:, b: 1}"]
+    texts = [*WORDS.split(), *rare, *(text for text in short if not text.lstrip("+").startswith("0x_"))]
     document = "".join(f"- {text}\n" for text in texts)
     assert list(map(repr, read_scenario(document.encode())[0])) == list(map(repr, yaml.safe_load(document)))
 
