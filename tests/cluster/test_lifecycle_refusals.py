@@ -155,11 +155,14 @@ def test_a_full_disk_is_named_and_what_serves_goes_on(tmp_path: Path) -> None:
             before = made.pid("server")
             agent = made.pid("agent")
             fill = tmp_path / "fill"
-            subprocess.run(["dd", "if=/dev/zero", f"of={fill}", "bs=1M"], check=False, capture_output=True)
+            dd = ["dd", "if=/dev/zero", f"of={fill}", "bs=1M", "oflag=append", "conv=notrunc"]
+            subprocess.run(dd, check=False, capture_output=True)
             os.kill(agent, signal.SIGKILL)
             eventually(lambda: "state.json cannot be written" in (data_dir / "logs" / "supervisor.log").read_text())
             assert made.pid("server") == before and made.http("GET", "/readyz") == (200, "ok")
             os.kill(made.pid("supervisor"), signal.SIGKILL)
+            # A role that could not finish a file has deleted it meanwhile.
+            subprocess.run(dd, check=False, capture_output=True)
             refused(made.up(), f"{data_dir}: No space left on device", "free some space")
             fill.unlink()
             assert made.up().code == 0
