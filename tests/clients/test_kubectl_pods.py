@@ -328,9 +328,9 @@ def converse(process: subprocess.Popen[str], line: str) -> None:
 
 def test_debug_starts_a_container_in_a_running_pod(pods: Pods) -> None:
     flags = ("--target=web", "--profile=general", "-i", "-q", f"--image={IMAGE}", "--image-pull-policy=Never")
-    with pods.running(
-        "debug", "serve", "-c", "tools", *flags, "--", "sh", "-c", f"{PROMPT}; echo heard $line"
-    ) as process:
+    # Without stdinOnce, containerd detaches stdout when stderr ends. So the container outlives its last line.
+    script = f"{PROMPT}; echo heard $line; read line"
+    with pods.running("debug", "serve", "-c", "tools", *flags, "--", "sh", "-c", script) as process:
         converse(process, "me\n")
         assert process.stdout is not None and "heard me\n" in process.stdout
     eventually(lambda: pods.ok("logs", "serve", "-c", "tools").endswith("ready\nheard me\n"))
