@@ -221,7 +221,8 @@ class Containerd:
                 archive = Path(scratch) / "pause.tar"
                 pause_archive(self._config.sandbox_image).write(archive)
                 try:
-                    await asyncio.wait_for(load_images(self.endpoint, archive, snapshotter(self.dir)), CALL_SECONDS)
+                    async with asyncio.timeout(CALL_SECONDS):
+                        await load_images(self.endpoint, archive, snapshotter(self.dir))
                 except TimeoutError:
                     raise AgentError("containerd did not load the sandbox image in time", self._last_words()) from None
             await asyncio.to_thread(flush_images, str(self.dir / "root"))

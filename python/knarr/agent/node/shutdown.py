@@ -49,7 +49,8 @@ async def stop_containers(runtime: Runtime, instance: str) -> None:
 async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
     async def one(name: str, wait: Awaitable[None]) -> None:
         try:
-            await asyncio.wait_for(wait, seconds)
+            async with asyncio.timeout(seconds):
+                await wait
         except TimeoutError:
             log.warning("gave up waiting for %s: name=%s seconds=%d", what, name, seconds)
         except RuntimeCallError as error:

@@ -467,7 +467,8 @@ class PodActions:
                 await self._pre_stop(spec, action.id, hook, action.grace)
         if (turn := self._runs[action.id].turn) is not None:
             with suppress(TimeoutError):
-                await asyncio.wait_for(turn.wait(), deadline - shared.clock())
+                async with asyncio.timeout(deadline - shared.clock()):
+                    await turn.wait()
         seconds = max(math.ceil(min(deadline - shared.clock(), action.grace)), steps.GRACE_SECONDS_MIN)
         try:
             await shared.runtime.stop_container(action.id, seconds)

@@ -142,7 +142,8 @@ class CatalogSources:
             for resource, message in unlisted.items():
                 await self._report(resource, message)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self._changed.wait(), _RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD)
+                async with asyncio.timeout(_RECHECK_PERIOD if unlisted else _DISCOVERY_PERIOD):
+                    await self._changed.wait()
 
     def _api_services(self) -> frozenset[str]:
         source = self._shared.get(API_SERVICES)
