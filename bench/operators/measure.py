@@ -85,7 +85,8 @@ async def run_operator(name: str, python: Path, kubeconfig: Path, count: int) ->
         command = [python, "-m", f"bench.operators.with_{name}"]
         operator = subprocess.Popen(command, cwd=ROOT, env=os.environ | {"KUBECONFIG": str(kubeconfig)})  # noqa: ASYNC220
         try:
-            await asyncio.wait_for(await_changes(client, revision, count), SECONDS_MAX)
+            async with asyncio.timeout(SECONDS_MAX):
+                await await_changes(client, revision, count)
             seconds = time.monotonic() - began
             cpu, size = cpu_seconds([operator.pid]), resident_bytes([operator.pid], "Rss")
         except TimeoutError:
