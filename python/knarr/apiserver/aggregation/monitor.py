@@ -77,7 +77,8 @@ class Monitor(threading.Thread):
     def _look(self, api_service: Object) -> None:
         reference = api_service["spec"]["service"]
         service, slices = self._read_service(reference)
-        inputs = api_service["spec"], service, slices
+        # The UID differs if the APIService was deleted and created again since the last look.
+        inputs = api_service["metadata"]["uid"], api_service["spec"], service, slices
         if inputs != self._checked or time.monotonic() >= self._due:
             self._availability = service_problem(reference, service, slices) or self._probe(api_service)
             # Before the status, so that a client that waits for it finds the API in discovery.
