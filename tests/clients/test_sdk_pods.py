@@ -103,7 +103,8 @@ def test_a_copy_of_a_parent_directory_stays_in_its_destination(client, tmp_path)
     client.exec("talk", ["mkdir", "-p", "/tmp/parent/child"])
     (tmp_path / "out").mkdir()
     client.cp("talk:/tmp/parent/child/..", tmp_path / "out")
-    assert [str(path.relative_to(tmp_path)) for path in sorted(tmp_path.rglob("*"))] == ["out", "out/child"]
+    copied = [str(path.relative_to(tmp_path)) for path in sorted(tmp_path.rglob("*"))]
+    assert copied == ["out", "out/parent", "out/parent/child"]
 
 
 def test_a_service_stands_for_its_pod(client: SyncClient) -> None:

@@ -25,6 +25,8 @@ async def copy(
         raise InputError("one of the two paths must be in a pod: write it as 'POD:/PATH'")
     name, _, text = inside[0].partition(":")
     path, (pod, container_name) = PurePosixPath(text), await resolve(name)
+    if path.name == "..":  # tars disagree about the name of its members
+        path = PurePosixPath(os.path.normpath(path))
     sessions: list[Session] = []
     output = bytearray()
 
