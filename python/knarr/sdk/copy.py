@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import posixpath
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path, PurePosixPath
 
@@ -26,7 +27,7 @@ async def copy(
     name, _, text = inside[0].partition(":")
     path, (pod, container_name) = PurePosixPath(text), await resolve(name)
     if path.name == "..":  # tars disagree about the name of its members
-        path = PurePosixPath(os.path.normpath(path))
+        path = PurePosixPath(posixpath.normpath(path))
     sessions: list[Session] = []
     output = bytearray()
 
