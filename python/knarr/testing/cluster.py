@@ -58,6 +58,7 @@ _LEAVES: Final = (
     Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
     Leaf("admin", "kubernetes-admin", "system:masters"),
 )
+_running_in: list[int] = []  # the process of each running Cluster
 
 
 class Cluster:
@@ -88,7 +89,11 @@ class Cluster:
 
     def start(self) -> Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
+        if set(_running_in) - {os.getpid()}:  # its threads may have held locks, such as that of an import
+            raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
         with contextlib.ExitStack() as endings:
+            _running_in.append(os.getpid())
+            endings.callback(_running_in.remove, os.getpid())
             folder = self._folder or endings.enter_context(in_memory())
             config = self._prepare(folder)
             options = Options(

@@ -33,8 +33,10 @@ with Cluster(controllers=()):
     if os.fork() == 0:
         os.close(writer)
         os.read(reader, 1)
-        with Cluster(controllers=()) as cluster:
-            os.write(1, cluster.client.get("namespace/default").metadata.name.encode())
+        try:
+            Cluster().start()
+        except RuntimeError as error:
+            os.write(1, str(error).encode())
         os._exit(0)
 print("stopped while the child lives", flush=True)
 os.close(writer)
@@ -56,7 +58,7 @@ def test_clients_work_after_fork(knarr_cluster: Cluster) -> None:
     assert output(CLIENTS, knarr_cluster.kubeconfig) == "default default default\n"
 
 
-def test_a_forked_child_can_start_a_cluster_while_the_parents_runs_or_later() -> None:
+def test_a_forked_child_can_start_a_cluster_unless_the_parents_was_running() -> None:
     stopped, during, after = output(CLUSTERS).splitlines()
     assert stopped == "stopped while the child lives"
-    assert during == after == "default"
+    assert during.startswith("a Cluster cannot start in a fork") and after == "default"
