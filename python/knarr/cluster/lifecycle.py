@@ -19,7 +19,8 @@ from typing import Any
 
 from knarr.cluster import notify, stores, systemd
 from knarr.cluster.child import in_child
-from knarr.cluster.config import Config, Paths, load, remembered, write_private
+from knarr.cluster.config import Config, load, remembered, write_private
+from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.supervisor import (
     ROLES,

@@ -14,7 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.cluster import raft_ca, stores
-from knarr.cluster.config import Config, checked, load, write_private
+from knarr.cluster.config import Config, load, write_private
+from knarr.cluster.config_checks import checked
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of, supervisor_of
 

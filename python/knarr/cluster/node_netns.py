@@ -14,7 +14,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from knarr.agent import AgentConfig, node_id, remove_leftovers
-from knarr.cluster.config import Config, Paths, write_private
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.kits import netns
 from knarr.network import claim

@@ -19,7 +19,8 @@ from pathlib import Path
 
 from knarr.cluster import masters
 from knarr.cluster.child import in_child
-from knarr.cluster.config import Config, Paths, bracketed, remembered, write_private
+from knarr.cluster.config import Config, bracketed, remembered, write_private
+from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline

@@ -17,7 +17,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from knarr.cluster import address, config_file, log_config, masters, settings
-from knarr.cluster.config import DEFAULTS, Config, checked, is_given, load, remembered, resolved, settle
+from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle
+from knarr.cluster.config_checks import checked
 from knarr.cluster.config_file import ConfigFile
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import flag_of

@@ -1,0 +1,76 @@
+"""The layout of a data directory."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+
+@dataclass(frozen=True, slots=True)
+class Paths:
+    """The files of one data directory."""
+
+    data_dir: Path
+
+    @property
+    def config(self) -> Path:
+        return self.data_dir / "config.json"
+
+    @property
+    def store(self) -> Path:
+        return self.data_dir / "store"
+
+    @property
+    def pki(self) -> Path:
+        return self.data_dir / "pki"
+
+    @property
+    def admin_kubeconfig(self) -> Path:
+        return self.data_dir / "admin.conf"
+
+    def kubeconfig(self, role: str) -> Path:
+        """The kubeconfig of `role` (controllers, agent, proxy)."""
+        return self.data_dir / f"{role}.conf"
+
+    @property
+    def external(self) -> Path:
+        """An empty file that exists once the cluster has data in an external store."""
+        return self.store / "external"
+
+    @property
+    def masters(self) -> Path:
+        """The last known addresses of the masters."""
+        return self.data_dir / "masters.json"
+
+    @property
+    def invitation(self) -> Path:
+        """This master's identity in the group that it joined."""
+        return self.data_dir / "invitation"
+
+    @property
+    def agent(self) -> Path:
+        return self.data_dir / "agent"
+
+    @property
+    def logs(self) -> Path:
+        return self.data_dir / "logs"
+
+    def log(self, role: str) -> Path:
+        return self.logs / f"{role}.log"
+
+    @property
+    def run(self) -> Path:
+        return self.data_dir / "run"
+
+    @property
+    def lock(self) -> Path:
+        return self.run / "lock"
+
+    @property
+    def state(self) -> Path:
+        return self.run / "state.json"
+
+    @property
+    def node_netns(self) -> Path:
+        """The network namespace of the node."""
+        return self.run / "netns"
