@@ -85,6 +85,9 @@ class Store:
         """Write everything acknowledged so far to a new file with mode 0600. Writes continue meanwhile. Raises
         OSError."""
 
+    def purge(self, revision: int) -> None:
+        """Compact the history up to a revision, and remove it from this member's files. Raises OSError."""
+
     @staticmethod
     def restore(path: str | PathLike[str], saved: str | PathLike[str], name: str, address: str) -> None:
         """Create a store in an empty directory from a file that `save` wrote. It is the first member of a new group.
@@ -103,6 +106,52 @@ class Store:
 
     def stats(self) -> dict[str, Any]:
         """Counts since the start, log_bytes, and the keys, live_bytes, history_bytes and changes of each key space."""
+
+@final
+class Encryption:
+    """Encrypts the Secrets of a store for everything that is built on it afterwards, once its record `keyring` exists.
+    Keys have 32 bytes. Calls that use the store raise OSError."""
+
+    def __new__(cls, store: Store) -> Self: ...
+    @staticmethod
+    def key_id(key: bytes) -> str:
+        """The fingerprint by which stored values name a key."""
+
+    @staticmethod
+    def shared_key(secret: bytes) -> bytes:
+        """A key that is derived from another secret."""
+
+    @staticmethod
+    def keyring(current: bytes, others: list[bytes]) -> bytes:
+        """The value of the record `keyring` that makes a key current, and hands it to the holders of `others`."""
+
+    @staticmethod
+    def parse_keyring(value: bytes) -> tuple[str, bool]:
+        """The id of the current key, and whether it is being handed over."""
+
+    def add_key(self, key: bytes) -> None: ...
+    def key(self, id: str) -> bytes | None:
+        """A key that was added, or is being handed over to the holders of one."""
+
+    def census(self) -> dict[str, int]:
+        """The number of Secrets by the id of their key; "" stands for those that are not encrypted."""
+
+    def rewrite(self, id: str, limit: int) -> int:
+        """Write up to `limit` Secrets again that lack the current key, `id`. Returns how many were found."""
+
+    def barrier(self) -> None:
+        """Wait until this master has everything that was acknowledged before."""
+
+    def records(self) -> dict[str, tuple[bytes, int]]:
+        """The records in which the masters coordinate, by name: value and revision."""
+
+    def write(self, values: dict[str, bytes], expect: dict[str, int]) -> bool:
+        """Write such records atomically, if those of `expect` have these revisions (0: none)."""
+
+    def wait(self, seconds: float) -> None:
+        """Wait until one of the records has changed or `wake` was called, counting from the previous wait."""
+
+    def wake(self) -> None: ...
 
 @final
 class Records:

@@ -30,6 +30,7 @@ LEVELS = {
     "knarr-store": 2,
     "knarr-pod": 2,
     "knarr-cel": 2,
+    "knarr-encryption": 3,
     "knarr-schema": 3,
     "knarr-authz": 3,
     "knarr-scheduler": 3,
@@ -52,6 +53,7 @@ LEVELS = {
 }
 IMPURE = {
     "knarr-client",
+    "knarr-encryption",
     "knarr-etcd",
     "knarr-fuzz",
     "knarr-gateway",

@@ -71,7 +71,7 @@ impl Options {
             known: false,
             name: name.to_owned(),
             address: address.to_owned(),
-            level: knarr_store::LEVEL_VERSIONS,
+            level: knarr_store::LEVEL_ENCRYPTION,
             clock,
             history: Duration::from_secs(limits::HISTORY_SECONDS),
             history_bytes_max: limits::HISTORY_BYTES_MAX,

@@ -54,6 +54,8 @@ pub(crate) struct Queue {
     pub hand_over: bool,
     /// Somebody has requested a snapshot.
     pub snapshot: bool,
+    /// Somebody has requested a new segment, and waits for its number.
+    pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
     /// A durable snapshot with its file size, so that the Raft thread can release the log. None: the disk is full.
     pub finished: Option<(Snapshot, Pin, Option<u64>)>,
 }
@@ -78,6 +80,7 @@ impl Queue {
             && self.changes.is_empty()
             && self.finished.is_none()
             && !self.snapshot
+            && self.roll.is_none()
             && !self.hand_over
             && !self.closed
     }
@@ -123,6 +126,8 @@ pub(crate) struct Counters {
     pub entries: AtomicU64,
     pub syncs: AtomicU64,
     pub snapshots: AtomicU64,
+    /// Also those that failed.
+    pub snapshots_ended: AtomicU64,
     pub log_bytes: AtomicU64,
     pub audits: AtomicU64,
     pub audit_failures: AtomicU64,
@@ -187,6 +192,11 @@ impl Driver {
                     fatal("cannot release the log", &error);
                 }
                 self.shared.counters.snapshots.fetch_add(u64::from(bytes.is_some()), Ordering::Relaxed);
+                self.shared.counters.snapshots_ended.fetch_add(1, Ordering::SeqCst);
+            }
+            if let Some(reply) = taken.roll {
+                let number = self.replica.roll_log().unwrap_or_else(|error| fatal("cannot begin a segment", &error));
+                let _ = reply.send(number); // the caller may have stopped waiting
             }
             if let Some(begun) = self.replica.begin_snapshot(taken.snapshot) {
                 // The other thread ends after this one.

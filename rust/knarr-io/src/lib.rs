@@ -10,6 +10,7 @@ pub mod dns;
 mod driver;
 pub mod members;
 mod membership;
+mod purge;
 mod rng;
 mod saved;
 pub mod scheduler;

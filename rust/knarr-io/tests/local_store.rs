@@ -194,3 +194,33 @@ fn sinks_see_every_revision_in_order_before_the_writer_is_answered_and_leases_en
         assert_eq!(store.barrier().await, Ok(Revision(201)));
     });
 }
+
+#[test]
+fn a_purge_leaves_no_compacted_value_in_any_file() {
+    // Too short and varied for zstd to encode, so that it shows in a snapshot too.
+    const OLD: &[u8] = b"\x01\xfe7Qz\x93k\xd2";
+    let dir = Dir::new("purge");
+    let holders = || {
+        let files = std::fs::read_dir(&dir.0).unwrap().map(|entry| entry.unwrap().path());
+        // A temporary file may be renamed meanwhile.
+        let holds =
+            |file: &PathBuf| std::fs::read(file).is_ok_and(|bytes| bytes.windows(OLD.len()).any(|at| at == OLD));
+        files.filter(holds).count()
+    };
+    let store = LocalStore::open(&dir.0, small()).unwrap();
+    let write = |value: &[u8]| runtime().block_on(store.txn(put(KeySpace::Cluster, "a", value.to_vec()))).unwrap();
+    write(OLD);
+    store.purge().unwrap();
+    write(OLD);
+    let revision = write(b"new").revision;
+    assert_eq!(holders(), 2, "the snapshot and the log");
+
+    runtime().block_on(store.compact(KeySpace::Cluster, revision)).unwrap();
+    store.purge().unwrap();
+    assert_eq!(holders(), 0);
+    let (before, term) = (dump(&store), store.standing().term);
+    store.close();
+    let store = LocalStore::open(&dir.0, small()).unwrap();
+    assert_eq!(dump(&store), before);
+    assert!(store.standing().term > term);
+}

@@ -11,6 +11,7 @@ mod clock;
 mod codec;
 mod completions;
 mod dns;
+mod encryption;
 mod forwarder;
 mod gateway;
 mod hollow;
@@ -47,6 +48,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     codec::register(m)?;
     completions::register(m)?;
     dns::register(m)?;
+    encryption::register(m)?;
     forwarder::register(m)?;
     gateway::register(m)?;
     hollow::register(m)?;

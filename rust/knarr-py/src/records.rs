@@ -56,6 +56,25 @@ fn error(error: StoreError) -> PyErr {
     }
 }
 
+/// The transaction of [`Records::change`].
+pub(crate) fn conditional(changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, expect: Vec<(Vec<u8>, u64)>) -> Txn {
+    let compare = |(key, revision): (Vec<u8>, u64)| Compare::ModRevision {
+        key: key.into(),
+        op: Cmp::Equal,
+        revision: Revision(revision),
+    };
+    let op = |(key, value): (Vec<u8>, Option<Vec<u8>>)| match value {
+        Some(value) => Op::Put { key: key.into(), value: value.into(), lease: 0 },
+        None => Op::Delete { from: key.into(), to: None },
+    };
+    Txn {
+        space: SPACE,
+        compare: expect.into_iter().map(compare).collect(),
+        then: changes.into_iter().map(op).collect(),
+        otherwise: Vec::new(),
+    }
+}
+
 #[pymethods]
 impl Records {
     #[new]
@@ -75,21 +94,7 @@ impl Records {
         changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
         expect: Vec<(Vec<u8>, u64)>,
     ) -> PyResult<Option<u64>> {
-        let compare = |(key, revision): (Vec<u8>, u64)| Compare::ModRevision {
-            key: key.into(),
-            op: Cmp::Equal,
-            revision: Revision(revision),
-        };
-        let op = |(key, value): (Vec<u8>, Option<Vec<u8>>)| match value {
-            Some(value) => Op::Put { key: key.into(), value: value.into(), lease: 0 },
-            None => Op::Delete { from: key.into(), to: None },
-        };
-        let txn = Txn {
-            space: SPACE,
-            compare: expect.into_iter().map(compare).collect(),
-            then: changes.into_iter().map(op).collect(),
-            otherwise: Vec::new(),
-        };
+        let txn = conditional(changes, expect);
         let runtime = runtime()?;
         let outcome = py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(error)?;
         Ok(outcome.succeeded.then_some(outcome.revision.0))

@@ -2,9 +2,10 @@
 //! etcd. This module only converts values. Every call that may wait for a disk or a network releases the GIL.
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use knarr_base::MemberId;
+use knarr_base::{MemberId, Revision};
+use knarr_encryption::{EncryptedStore, KEYRING};
 use knarr_etcd::EtcdStore;
 use knarr_io::members::{self, TlsFiles};
 use knarr_io::{LocalStore, Options, SystemClock};
@@ -20,6 +21,7 @@ use crate::runtime::runtime;
 #[pyclass(frozen, module = "knarr._core")]
 pub struct Store {
     inner: Inner,
+    encrypted: OnceLock<Arc<EncryptedStore>>,
 }
 
 enum Inner {
@@ -28,8 +30,20 @@ enum Inner {
 }
 
 impl Store {
-    /// The store itself, for the bindings that use it.
+    /// The store for the bindings that use it. After [`Store::encrypt`], it encrypts and decrypts Secrets.
     pub(crate) fn inner(&self) -> Arc<dyn knarr_store::Store> {
+        match self.encrypted.get() {
+            Some(store) => store.clone(),
+            None => self.raw(),
+        }
+    }
+
+    pub(crate) fn encrypt(&self) -> Arc<EncryptedStore> {
+        self.encrypted.get_or_init(|| Arc::new(EncryptedStore::new(self.raw()))).clone()
+    }
+
+    /// The store with its values as they are stored.
+    pub(crate) fn raw(&self) -> Arc<dyn knarr_store::Store> {
         match &self.inner {
             Inner::Embedded(store) => store.clone(),
             Inner::Etcd(store) => store.clone(),
@@ -104,7 +118,7 @@ impl Store {
         options.level = level.unwrap_or(options.level);
         let inner =
             py.detach(|| LocalStore::open(path, options)).map_err(|error| PyOSError::new_err(error.to_string()))?;
-        Ok(Self { inner: Inner::Embedded(inner) })
+        Ok(Self { inner: Inner::Embedded(inner), encrypted: OnceLock::new() })
     }
 
     /// Opens the store in an external etcd.
@@ -115,7 +129,7 @@ impl Store {
     fn connect(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<Self> {
         let options = etcd_of(etcd)?;
         let opened = py.detach(|| EtcdStore::open(options)).map_err(|error| PyOSError::new_err(error.to_string()))?;
-        Ok(Self { inner: Inner::Etcd(opened) })
+        Ok(Self { inner: Inner::Etcd(opened), encrypted: OnceLock::new() })
     }
 
     /// Checks whether `connect` would succeed, without writing anything. An empty cluster stands for a new one. Raises
@@ -130,7 +144,7 @@ impl Store {
     /// number of records, the revision of the copy, and whether the records have kept theirs. Raises OSError with one
     /// line.
     fn copy(&self, py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<(u64, u64, bool)> {
-        let (options, store) = (etcd_of(etcd)?, self.inner());
+        let (options, store) = (etcd_of(etcd)?, self.raw());
         let copied = py.detach(|| knarr_etcd::copy(&*store, &options));
         let copied = copied.map_err(|error| PyOSError::new_err(error.to_string()))?;
         Ok((copied.records, copied.revision.0, copied.kept))
@@ -139,7 +153,7 @@ impl Store {
     /// The key of the first record that this store and another one do not have in common; None if there is none. Raises
     /// OSError.
     fn difference(&self, py: Python<'_>, other: &Self) -> PyResult<Option<String>> {
-        let (store, other) = (self.inner(), other.inner());
+        let (store, other) = (self.raw(), other.raw());
         py.detach(|| knarr_etcd::difference(&*store, &*other)).map_err(|error| PyOSError::new_err(error.to_string()))
     }
 
@@ -255,7 +269,22 @@ impl Store {
             Inner::Embedded(store) => store.save(&to),
             Inner::Etcd(store) => {
                 runtime()?.block_on(store.barrier()).map_err(std::io::Error::other)?;
+                if store.get(KeySpace::Cluster, KEYRING, None).is_ok_and(|keyring| keyring.is_some()) {
+                    store.machine().require_level(knarr_store::LEVEL_ENCRYPTION);
+                }
                 knarr_io::save_state(store.machine(), &to)
+            }
+        })?)
+    }
+
+    /// Compacts the history up to a revision, and removes it from this member's files. Raises OSError.
+    fn purge(&self, py: Python<'_>, revision: u64) -> PyResult<()> {
+        let (runtime, store) = (runtime()?, self.raw());
+        Ok(py.detach(|| {
+            runtime.block_on(store.compact(KeySpace::Cluster, Revision(revision))).map_err(std::io::Error::other)?;
+            match &self.inner {
+                Inner::Embedded(store) => store.purge(),
+                Inner::Etcd(_) => Ok(()),
             }
         })?)
     }

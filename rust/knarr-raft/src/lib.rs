@@ -22,7 +22,7 @@ mod storage;
 pub use error::{LogError, OpenError};
 pub use group::{Committed, Done, Group, Options, Progress, Started};
 pub use identity::Identity;
-pub use log::LogOptions;
+pub use log::{LogOptions, oldest_segment};
 pub use membership::{Member, Membership};
 pub use message::{Change, Hello, Malformed, Piece, Refusal};
 pub use snapshot::{Incoming, Received, Snapshot, SnapshotWriter};

@@ -106,6 +106,11 @@ fn segment_number(name: &str) -> Option<u32> {
     if digits.len() == 8 { u32::from_str_radix(digits, 16).ok() } else { None }
 }
 
+/// The number of the oldest segment in a member's directory.
+pub fn oldest_segment(disk: &dyn Disk) -> Result<Option<u32>, DiskError> {
+    Ok(disk.list()?.iter().filter_map(|name| segment_number(name)).min())
+}
+
 /// Removes the unfinished file `name` durably. If the removal were still pending at a power loss, the rename of the
 /// next file with this name could appear to have moved the old one.
 pub(crate) fn remove_leftover(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
@@ -260,6 +265,20 @@ impl Log {
     /// Following entries continue after a snapshot, not after the existing entries.
     pub fn restart(&mut self) {
         self.restarts = true;
+    }
+
+    /// Continues in a new segment, and returns its number; None if the disk has no space for it. The segment gets the
+    /// hard state at once, because all earlier ones may be released before the next entry.
+    pub fn begin_segment(&mut self, hard: Hard) -> Result<Option<u32>, DiskError> {
+        if self.offset > 0 {
+            match self.roll(0) {
+                // After a later step, the segment would exist already.
+                Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW => return Ok(None),
+                rolled => rolled?,
+            }
+        }
+        self.append(hard, &[])?;
+        Ok(self.segments.last().map(|segment| segment.number))
     }
 
     fn roll(&mut self, bytes: u64) -> Result<(), DiskError> {

@@ -22,5 +22,6 @@ pub use replica::{Fatal, MemberStatus, OpenError, Options, Output, Replica};
 /// | 2     | [`knarr_store::LEVEL_UNCHANGED`]: comparisons of a range; [`knarr_store::LEVEL_COUNTERS`]: counters |
 /// | 3     | [`knarr_store::LEVEL_VERSIONS`]: stored objects say the version of their kind                    |
 /// | 4     | [`knarr_store::LEVEL_PACKED`]: snapshots contain old versions as they are packed in memory       |
-/// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port     |
+/// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port;    |
+/// |       | [`knarr_store::LEVEL_ENCRYPTION`]: Secrets may be encrypted                                      |
 pub const LEVEL: u32 = 5;

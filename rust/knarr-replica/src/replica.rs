@@ -450,6 +450,12 @@ impl<R> Replica<R> {
         self.membership().members.iter().map(status).collect()
     }
 
+    /// Continues the log in a new segment, so that the next snapshot releases all earlier ones. Returns its number;
+    /// None if the disk has no space for it.
+    pub fn roll_log(&mut self) -> Result<Option<u32>, Fatal> {
+        self.group.roll_log().map_err(Fatal::Disk)
+    }
+
     /// Starts a snapshot if one is due, or `wanted`. Returns the state to read, and its metadata. There is only one at
     /// a time; [`Replica::end_snapshot`] ends it.
     pub fn begin_snapshot(&mut self, wanted: bool) -> Option<(Snapshot, Pin)> {

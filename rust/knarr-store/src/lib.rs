@@ -23,7 +23,7 @@ pub use mirror::Followed;
 pub use snapshot::{Pin, Spread, one_by_one};
 pub use space::{Usage, counted};
 pub use types::{
-    Change, Cmp, Compare, KeySpace, LEVEL_COUNTERS, LEVEL_PACKED, LEVEL_UNCHANGED, LEVEL_VERSIONS, Op, OpResult, Page,
-    Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit,
+    Change, Cmp, Compare, KeySpace, LEVEL_COUNTERS, LEVEL_ENCRYPTION, LEVEL_PACKED, LEVEL_UNCHANGED, LEVEL_VERSIONS,
+    Op, OpResult, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit,
 };
 pub use wire::Malformed;

@@ -47,6 +47,12 @@ impl Machine {
         self.tell(space, revision, &changes);
     }
 
+    /// Makes snapshots of this state unreadable for versions below a feature level.
+    pub fn require_level(&self, level: u32) {
+        let mut books = self.books.lock();
+        books.level = books.level.max(level);
+    }
+
     /// Drops history up to and including `revision`; [`Machine::maintain`] frees its memory.
     pub fn compact(&self, space: KeySpace, revision: Revision) {
         self.space(space).write().compact(revision);

@@ -108,6 +108,8 @@ pub const LEVEL_COUNTERS: u32 = 2;
 pub const LEVEL_VERSIONS: u32 = 3;
 /// The feature level that added packed versions to snapshots.
 pub const LEVEL_PACKED: u32 = 4;
+/// The feature level that added encrypted values (`knarr-encryption`).
+pub const LEVEL_ENCRYPTION: u32 = 5;
 
 /// An operation of a transaction. `to` None means the one key `from`; an empty `to` means to the end; otherwise it is exclusive.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,48 @@
+//! The record that names the current key. It is in the store, so all masters change keys at the same revision.
+//!
+//! ```text
+//! ID of the current key | that key, encrypted with another one | ...
+//! ```
+//!
+//! The encrypted copies are the handover: a master that has the previous key finds the new one here, even if it was
+//! down during the rotation and no other master is left. They are removed once every master has saved the new key.
+
+use crate::keys::{Error, ID_BYTES, KEY_BYTES, Key, Keys, OVERHEAD_BYTES, key_id};
+
+/// The path of the record. Without it, Secrets are stored as they are.
+pub const KEYRING: &[u8] = b"knarr/encryption/keyring";
+
+/// The content of the record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keyring<'a> {
+    /// The id of the key that Secrets are written with.
+    pub current: &'a str,
+    /// The encrypted copies of that key.
+    pub handover: &'a [u8],
+}
+
+impl<'a> Keyring<'a> {
+    /// A damaged record names a key that nobody has, so that no Secret is written.
+    #[must_use]
+    pub fn parse(value: &'a [u8]) -> Self {
+        let (id, handover) = value.split_at(ID_BYTES.min(value.len()));
+        Self { current: std::str::from_utf8(id).unwrap_or("?"), handover }
+    }
+
+    /// The record for a key, with a copy for the holders of each of `others`.
+    pub(crate) fn encode(current: &Key, others: &[Key]) -> Result<Vec<u8>, Error> {
+        let mut value = key_id(current).into_bytes();
+        let mut keys = Keys::default();
+        for other in others {
+            keys.add(*other);
+            value.extend(keys.encrypt(&key_id(other), KEYRING, current)?);
+        }
+        Ok(value)
+    }
+
+    /// The current key, if one of `keys` decrypts a copy.
+    pub(crate) fn receive(&self, keys: &Keys) -> Option<Key> {
+        let mut copies = self.handover.chunks(KEY_BYTES + OVERHEAD_BYTES);
+        copies.find_map(|copy| keys.decrypt(KEYRING, copy).ok()?.try_into().ok())
+    }
+}

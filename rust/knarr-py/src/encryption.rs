@@ -1,0 +1,160 @@
+//! `_core.Encryption`: the encryption of a store's Secrets, and the records in which the masters coordinate it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use knarr_base::Revision;
+use knarr_encryption::{EncryptedStore, Key, Keyring};
+use knarr_store::{Change, KeySpace, Sink, Store as _, StoreError};
+use parking_lot::{Condvar, Mutex};
+use pyo3::exceptions::{PyOSError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+use crate::records::conditional;
+use crate::runtime::runtime;
+use crate::store::Store;
+
+const SPACE: KeySpace = KeySpace::Cluster;
+const RECORDS: &str = "knarr/encryption/";
+const RECORDS_END: &str = "knarr/encryption0";
+
+/// Records that one of [`RECORDS`] has changed.
+#[derive(Default)]
+struct Signal {
+    raised: Mutex<bool>,
+    changed: Condvar,
+}
+
+impl Signal {
+    fn raise(&self) {
+        *self.raised.lock() = true;
+        self.changed.notify_all();
+    }
+}
+
+impl Sink for Signal {
+    fn changes(&self, _space: KeySpace, _revision: Revision, changes: &[Change]) {
+        if changes.iter().any(|change| change.key.starts_with(RECORDS.as_bytes())) {
+            self.raise();
+        }
+    }
+}
+
+/// See `_core.pyi`.
+#[pyclass(frozen, module = "knarr._core")]
+struct Encryption {
+    store: Arc<EncryptedStore>,
+    signal: Arc<Signal>,
+}
+
+fn failed(error: StoreError) -> PyErr {
+    PyOSError::new_err(error.to_string())
+}
+
+#[pymethods]
+impl Encryption {
+    #[new]
+    fn new(store: PyRef<'_, Store>) -> Self {
+        let signal = Arc::new(Signal::default());
+        store.raw().subscribe(signal.clone());
+        Self { store: store.encrypt(), signal }
+    }
+
+    #[staticmethod]
+    fn key_id(key: Key) -> String {
+        knarr_encryption::key_id(&key)
+    }
+
+    #[staticmethod]
+    fn shared_key<'py>(py: Python<'py>, secret: &[u8]) -> Bound<'py, PyBytes> {
+        PyBytes::new(py, &knarr_encryption::shared_key(secret))
+    }
+
+    #[staticmethod]
+    fn keyring(py: Python<'_>, current: Key, others: Vec<Key>) -> PyResult<Bound<'_, PyBytes>> {
+        Ok(PyBytes::new(py, &EncryptedStore::keyring(&current, &others).map_err(failed)?))
+    }
+
+    #[staticmethod]
+    fn parse_keyring(value: &[u8]) -> (String, bool) {
+        let keyring = Keyring::parse(value);
+        (keyring.current.to_owned(), !keyring.handover.is_empty())
+    }
+
+    fn add_key(&self, key: Key) {
+        self.store.add_key(key);
+    }
+
+    fn key<'py>(&self, py: Python<'py>, id: &str) -> Option<Bound<'py, PyBytes>> {
+        py.detach(|| self.store.key(id)).map(|key| PyBytes::new(py, &key))
+    }
+
+    fn census(&self, py: Python<'_>) -> PyResult<BTreeMap<String, u64>> {
+        py.detach(|| self.store.census()).map_err(failed)
+    }
+
+    fn rewrite(&self, py: Python<'_>, id: &str, limit: usize) -> PyResult<usize> {
+        let runtime = runtime()?;
+        let rewrite = async {
+            // All are started before the first is awaited, so that they share a sync.
+            let running: Vec<_> = self.store.rewrites(id, limit)?.into_iter().map(|txn| self.store.txn(txn)).collect();
+            let count = running.len();
+            for txn in running {
+                txn.await?;
+            }
+            Ok(count)
+        };
+        py.detach(|| runtime.block_on(rewrite)).map_err(failed)
+    }
+
+    fn barrier(&self, py: Python<'_>) -> PyResult<()> {
+        let runtime = runtime()?;
+        py.detach(|| runtime.block_on(self.store.barrier())).map(|_| ()).map_err(failed)
+    }
+
+    fn records<'py>(&self, py: Python<'py>) -> PyResult<BTreeMap<String, (Bound<'py, PyBytes>, u64)>> {
+        let read = py.detach(|| self.store.range(SPACE, RECORDS.as_bytes(), RECORDS_END.as_bytes(), None, 0));
+        let records = read.map_err(failed)?.0.records.into_iter().map(|(path, record)| {
+            let name = String::from_utf8_lossy(&path[RECORDS.len()..]).into_owned();
+            (name, (PyBytes::new(py, &record.value), record.mod_revision.0))
+        });
+        Ok(records.collect())
+    }
+
+    fn write(
+        &self,
+        py: Python<'_>,
+        values: BTreeMap<String, Vec<u8>>,
+        expect: BTreeMap<String, u64>,
+    ) -> PyResult<bool> {
+        let path = |name: String| format!("{RECORDS}{name}").into_bytes();
+        let txn = conditional(
+            values.into_iter().map(|(name, value)| (path(name), Some(value))).collect(),
+            expect.into_iter().map(|(name, revision)| (path(name), revision)).collect(),
+        );
+        let runtime = runtime()?;
+        Ok(py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(failed)?.succeeded)
+    }
+
+    fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<()> {
+        let limit = Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        py.detach(|| {
+            let mut raised = self.signal.raised.lock();
+            if !*raised {
+                self.signal.changed.wait_for(&mut raised, limit);
+            }
+            *raised = false;
+        });
+        Ok(())
+    }
+
+    fn wake(&self) {
+        self.signal.raise();
+    }
+}
+
+pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Encryption>()
+}

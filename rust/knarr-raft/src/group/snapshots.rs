@@ -1,0 +1,55 @@
+//! When a [`Group`] takes a snapshot, and how it releases the log before it.
+
+use knarr_base::DiskError;
+
+use super::Group;
+use crate::error::LogError;
+use crate::log::prepare_spare;
+use crate::snapshot::Snapshot;
+use crate::storage::metadata;
+
+impl Group {
+    /// Bytes added to the log since the last snapshot began.
+    #[must_use]
+    pub fn log_bytes(&self) -> u64 {
+        self.started_bytes + self.log.appended_bytes - self.snapshot_at_bytes
+    }
+
+    /// Whether a member is waiting for a snapshot that does not exist yet.
+    #[must_use]
+    pub fn wants_snapshot(&self) -> bool {
+        self.node.store().wants_snapshot.get() && self.begun.is_none()
+    }
+
+    /// The metadata for a snapshot of everything returned so far. Call this before more work is done.
+    pub fn begin_snapshot(&mut self) -> Snapshot {
+        self.snapshot_at_bytes = self.started_bytes + self.log.appended_bytes;
+        self.begun = Some(self.applied);
+        Snapshot { index: self.applied, term: self.applied_term, membership: self.membership.clone() }
+    }
+
+    /// The snapshot is durable, so the segments before it can be removed; None: it failed.
+    pub fn end_snapshot(&mut self, snapshot: Option<&Snapshot>) -> Result<(), LogError> {
+        self.begun = None;
+        let Some(snapshot) = snapshot else { return Ok(()) };
+        // A snapshot from another member may be newer.
+        if self.newest.as_ref().is_none_or(|newest| newest.index <= snapshot.index) {
+            let tail = self.node.mut_store();
+            tail.snapshot = Some(metadata(snapshot));
+            tail.wants_snapshot.set(false);
+            self.newest = Some(snapshot.clone());
+        }
+        Ok(self.log.release(snapshot.index.0)?)
+    }
+
+    /// Continues the log in a new segment, and returns its number; None if the disk has no space for it.
+    pub fn roll_log(&mut self) -> Result<Option<u32>, LogError> {
+        Ok(self.log.begin_segment(self.hard())?)
+    }
+
+    /// Creates the file of the next segment, on a thread that nobody waits for.
+    pub fn spare(&self) -> impl Fn() -> Result<(), DiskError> + Send + use<> {
+        let (disk, size) = (self.disk.clone(), self.options.log.segment_bytes);
+        move || prepare_spare(&*disk, size)
+    }
+}
