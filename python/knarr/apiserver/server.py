@@ -54,7 +54,8 @@ class Options:
     joining hosts are told. member: how the store takes part in a group of several members, in the form of
     `_core.Store.open`. etcd: the external store, in the form of `_core.Store.connect`; then store_dir is only for
     snapshots. shares: what a joining master is told to use the same external store. scheduler_config: the file with a
-    KubeSchedulerConfiguration. node_ports: the first and the last NodePort."""
+    KubeSchedulerConfiguration. node_ports: the first and the last NodePort. security: the settings that a joining
+    master inherits. security_fingerprints: the same, as masters compare them."""
 
     store_dir: str
     pki_dir: str
@@ -70,6 +71,8 @@ class Options:
     shares: Mapping[str, Any] = field(default_factory=dict)
     node_ports: tuple[int, int] = NODE_PORTS
     logs: LogSettings = field(default_factory=LogSettings)
+    security: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    security_fingerprints: Mapping[str, str] = field(default_factory=dict)
 
 
 class ApiServer:
@@ -122,6 +125,8 @@ class ApiServer:
         self.settings: Mapping[str, Any] = {}
         self.shares: Mapping[str, Any] = {}
         self.logs = LogSettings()
+        self.security: Mapping[str, Any] = {}
+        self.security_fingerprints: Mapping[str, str] = {}
         self.set_documents(authn["ca"])
 
     @classmethod
@@ -161,6 +166,7 @@ class ApiServer:
         made.store_dir = options.store_dir
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
         made.shares, made.logs = options.shares, options.logs
+        made.security, made.security_fingerprints = options.security, options.security_fingerprints
         return made
 
     def start(self, options: Options) -> None:

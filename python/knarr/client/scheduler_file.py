@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeVar
 
+from knarr.client.kube_file import steps_of
 from knarr.client.own_files import Builder, FileError, syntax_trees
 from knarr.codec import YamlNode
 
@@ -45,6 +46,5 @@ def configured(
 
 def _located(root: YamlNode, problem: str) -> FileError:
     """problem: `profiles[0].plugins: ...`"""
-    steps = re.findall(r"\[(\d+)\]|([^.\[]+)", problem.partition(": ")[0])
     problem = _NOT_A_WEIGHT.sub(r"\1: must be a whole number, without quotes", problem)
-    return FileError(root.line_of([name or int(index) for index, name in steps]), problem)
+    return FileError(root.line_of(steps_of(problem)), problem)

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import config_file, log_config, registration, settings, stores
+from knarr.cluster import config_file, log_config, registration, security, settings, stores
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.config_checks import checked, parsed_port_range
 from knarr.cluster.paths import Paths
@@ -37,7 +37,7 @@ class Config:
     ADDRESS:PORT. labels, taints: those that the Node is registered with, as KEY=VALUE and KEY[=VALUE]:EFFECT.
     control_plane_endpoint: HOST:PORT of a load balancer in front of the masters, or "". store: `etcd://HOST:PORT,...`,
     or "" for the embedded one; see stores.py. store_cluster: the id of this cluster there. The fields with a
-    flag are described in settings.py.
+    flag are described in settings.py. security_files: the contents of the files that security.py has read.
 
     The last fields record where the values came from. config_file: the file of the last start, or "". file_fields: the
     fields that it set. overridden: its values that a flag has replaced, as FIELD=JSON. node_ip_detected:
@@ -63,6 +63,12 @@ class Config:
     taints: tuple[str, ...] = ()
     control_plane_endpoint: str = ""
     scheduler_config: str | None = None
+    audit_policy_file: str | None = None
+    audit_log_path: str | None = None
+    audit_webhook_config_file: str | None = None
+    audit_log_maxsize: int = 100
+    audit_log_maxbackup: int = 0
+    audit_log_maxage: int = 0
     store: str = ""
     store_prefix: str = "/knarr"
     store_ca: str | None = None
@@ -85,6 +91,7 @@ class Config:
     logs_store: str = ""
     logs_forward: tuple[str, ...] = ()
     dns_stub_domains: tuple[str, ...] = ()
+    security_files: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     config_file: str = dataclasses.field(default="", compare=False, repr=False)
     file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     overridden: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
@@ -175,7 +182,8 @@ class Config:
     def differing_flags(self, other: Config) -> list[str]:
         """The flags whose values differ in `other`."""
         names = (each.field for each in settings.HOST)
-        return [flag_of(name) for name in names if getattr(self, name) != getattr(other, name)]
+        edited = security.edited_fields(self, other)
+        return [flag_of(name) for name in names if getattr(self, name) != getattr(other, name) or name in edited]
 
     def save(self) -> None:
         """Save the settings in the data directory."""
@@ -225,6 +233,9 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         {key: value for key, value in given.items() if is_given(value) and (key, value) != ("node_ip", "auto")}
     )
     values["data_dir"] = directory
+    for setting in settings.SECURITY:
+        if values.get(setting.field) in (settings.OFF, (settings.OFF,)):
+            del values[setting.field]
     if not given.get("cri") and given.get("runtime") in ("docker", "hollow"):
         values["cri"] = None
     if not given.get("docker") and given.get("runtime") in ("cri", "hollow"):

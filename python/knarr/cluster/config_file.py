@@ -181,6 +181,8 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
         if text.lower() not in BOOLEANS:
             raise Refusal(f"{key} must be true or false, not {text!r}", "use one of the two")
         return BOOLEANS[text.lower()]
+    if text == settings.OFF and setting in settings.SECURITY:
+        return text
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if setting.type == "path" else text
 
 

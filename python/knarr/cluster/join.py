@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
-from knarr.cluster import lifecycle, log_config, raft_ca, startup
+from knarr.cluster import lifecycle, log_config, raft_ca, security, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import no_response, send
@@ -72,7 +72,7 @@ def join(
         "role": "master" if master else "node",
         "join": url.removeprefix("https://"),
     }
-    config = settle(directory, {**given, **chosen})
+    config = security.with_files_read(settle(directory, {**given, **chosen}), say)
     given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
     if config.paths.store.exists():
         raise Refusal(
@@ -84,8 +84,11 @@ def join(
     fresh = not any(config.paths.data_dir.iterdir())
     try:
         authority = trusted(url, ca_hash)
-        settings = shared(cluster_settings(url, authority, token, say), given)
-        config = settle(directory, {**dataclasses.asdict(config), **settings})
+        cluster = cluster_settings(url, authority, token, say)
+        settings = shared(dict(cluster.get("settings", {})), given)
+        if master and "security" in cluster:
+            settings |= inherit_security(config, cluster["security"])
+        config = security.with_files_read(settle(directory, {**dataclasses.asdict(config), **settings}), say)
         log_config.check_files(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
         lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
@@ -101,6 +104,14 @@ def join(
     config.save()
     say(f"joined {url} as {config.node_name}")
     lifecycle.up_detached(config, say)
+
+
+def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, Any]:
+    """Write the files of the cluster's security settings, and return the settings. Raises Refusal."""
+    values, files = security.inherited(config, cluster)
+    for path, content in files.items():
+        write_private(config.paths.data_dir / path, content)
+    return values
 
 
 def start_again(directory: str, ca_hash: str, master: bool, given: Mapping[str, Any], say: Say) -> None:
@@ -145,7 +156,13 @@ def ask_node(config: Config, url: str, authority: str, token: str, given: Mappin
 def ask_master(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     Raises Refusal."""
-    asked = {"name": config.node_name, "address": config.node_ip, "member": config.member_address, "raftCA": True}
+    asked: dict[str, Any] = {
+        "name": config.node_name,
+        "address": config.node_ip,
+        "member": config.member_address,
+        "raftCA": True,
+    }
+    asked["security"] = security.fingerprints(security.shared(config))
     answer = told(url, authority, token, asked, say)
     contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
     settings = shared(SHARED_DEFAULTS | answer["settings"], given)
@@ -240,10 +257,11 @@ def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | 
 
 
 def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
-    """The shared settings, so that the host can be checked against them before it joins. Empty if the master is too old
-    for this request, or rejects the token: the request to join reports that. Raises Refusal."""
+    """The shared settings and, for a master, the security settings, so that the host can be checked against them before
+    it joins. Empty if the master is too old for this request, or rejects the token: the request to join reports that.
+    Raises Refusal."""
     try:
-        return dict(post(url, authority, token, {"settingsOnly": True}, say).get("settings", {}))
+        return post(url, authority, token, {"settingsOnly": True}, say)
     except ApiError:
         return {}
 

@@ -430,6 +430,7 @@ def delete_data(config: Config) -> None:
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
+    from knarr.cluster import security_status
     from knarr.cluster.health import failing_tasks, get, node_conditions, why_not_ready
     from knarr.cluster.renewal import listed
 
@@ -461,11 +462,14 @@ def status(config: Config) -> dict[str, Any]:
         "members": members.get("members", []),
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
+        "security": security_status.compare(config, members.get("members", [])),
     }
 
 
 def problem(found: dict[str, Any]) -> Refusal | None:
     """The first problem in the result of `status`; it usually explains the others."""
+    from knarr.cluster import security_status
+
     down = [name for name, role in found["roles"].items() if not role["running"]]
     logs = f"see {found['dataDir']}/logs"
     if len(down) == len(found["roles"]):
@@ -490,7 +494,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal(
             f"{', '.join(lost)} does not respond", "start it, or remove it with `knarr member remove` if it is lost"
         )
-    return None
+    return security_status.problem(found["security"])
 
 
 def described(process: Process | None, restarts: int) -> dict[str, Any]:

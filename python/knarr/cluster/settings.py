@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 
 RUNTIMES = ("cri", "docker", "hollow")
 POD_ROUTINGS = ("auto", "vxlan")
+OFF = "none"
 
 
 class Setting(NamedTuple):
@@ -49,6 +50,13 @@ STORE_ACCESS = (
     Setting("store-prefix", "text", "PREFIX", "What all keys in etcd begin with.  [default: /knarr]"),
 )
 
+SECURITY = (
+    Setting("audit-policy-file", "path", "FILE", "An audit.k8s.io/v1 Policy: which requests are audited."),
+    Setting("audit-log-path", "path", "FILE", "Write audit events to this file."),
+    Setting("audit-webhook-config-file", "path", "FILE", "Send audit events to the server of this kubeconfig."),
+)
+"""The settings that must be equal on all masters; see security.py. The value `none` switches one off."""
+
 HOST = (
     Setting("node-name", "text", "NAME", "This node's name.  [default: the host's name]"),
     Setting("node-ip", "text", "ADDRESS", "The address to serve on.  [default: auto, that of the default route]"),
@@ -81,6 +89,10 @@ HOST = (
         "How long a node may be silent before it counts as lost.  [default: 50]",
     ),
     Setting("scheduler-config", "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]"),
+    *SECURITY,
+    Setting("audit-log-maxsize", "number", "MEGABYTES", "Rotate the audit log at this size.  [default: 100]"),
+    Setting("audit-log-maxbackup", "number", "COUNT", "How many rotated audit logs to keep.  [default: 0, all]"),
+    Setting("audit-log-maxage", "number", "DAYS", "How long to keep rotated audit logs.  [default: 0, no limit]"),
     Setting("kubeconfig", "path", "FILE", "Also write the administrator's kubeconfig here."),
     Setting("tls-san", "list", "NAME", "An additional name for the serving certificate; may be repeated."),
     Setting("control-plane-endpoint", "text", "HOST:PORT", "A load balancer or DNS name in front of the masters."),

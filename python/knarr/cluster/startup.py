@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.cluster import address, config_file, log_config, masters, settings
+from knarr.cluster import address, config_file, log_config, masters, security, settings
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle
 from knarr.cluster.config_checks import checked
 from knarr.cluster.config_file import ConfigFile
@@ -85,7 +85,7 @@ def host_file(directory: str) -> ConfigFile:
 def configure(request: Requested, say: Say) -> Config:
     """The settings to start with. Raises Refusal."""
     with request.locating_errors():
-        config = settle(request.data_dir, request.values)
+        config = security.with_files_read(settle(request.data_dir, request.values), say)
         if not remembered(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
@@ -109,6 +109,10 @@ def configure(request: Requested, say: Say) -> Config:
     for name in settings.SHARED:
         if getattr(config, name) != getattr(before, name):
             say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")
+    if config.master and len(masters.known(config)) > 1:
+        for flag in config.differing_flags(before):
+            if any(flag == f"--{each.key}" for each in settings.SECURITY):
+                say(f"warning: {flag} changes on this master only; make the same change on all other masters")
     return with_current_address(config, say)
 
 
@@ -118,7 +122,7 @@ def preview(request: Requested, say: Say) -> Config:
         return configure(request, say)
     role = "master" if request.values.get("master") else "node"
     with request.locating_errors():
-        return settle(request.data_dir, {**request.values, "role": role})
+        return security.with_files_read(settle(request.data_dir, {**request.values, "role": role}), say)
 
 
 def with_current_address(config: Config, say: Say) -> Config:

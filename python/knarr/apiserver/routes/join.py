@@ -44,7 +44,8 @@ def join(server: ApiServer, request: Request) -> Response:
     """POST /knarr/v1/join"""
     asked = request.object("knarr.dev/v1", "Join")
     if asked.get("settingsOnly"):
-        return answer(request, {"settings": dict(server.settings)})
+        for_masters = {"security": dict(server.security)} if MASTERS in request.user.groups else {}
+        return answer(request, {"settings": dict(server.settings), **for_masters})
     name, address = text(asked, "name"), host_address(server, text(asked, "address"))
     check_name(server, name, address)
     member = asked.get("member")
@@ -52,6 +53,9 @@ def join(server: ApiServer, request: Request) -> Response:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
     if member is not None and requires_raft_ca(server) and not asked.get("raftCA"):
         raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
+    if member is not None and asked.get("security", {}) != server.security_fingerprints:
+        keys = ", ".join(server.security_fingerprints) or "none"
+        raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     refuse_unreachable(address)
     told: Object = {"settings": dict(server.settings), "masters": masters(server)}
     if member is None:

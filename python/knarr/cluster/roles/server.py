@@ -11,7 +11,7 @@ from typing import Any
 
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.routes.join import requires_raft_ca
-from knarr.cluster import log_config, master_node, notify, raft_ca, stores
+from knarr.cluster import log_config, master_node, notify, raft_ca, security, stores
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
@@ -55,6 +55,8 @@ def run(config: Config) -> None:
         etcd=stores.connection(config) if config.store else None,
         shares=stores.told(config),
         logs=log_config.log_settings(config),
+        security=security.shared(config),
+        security_fingerprints=security.fingerprints(security.shared(config)),
     )
     try:
         server = ApiServer.open(options)

@@ -1,0 +1,163 @@
+"""Reads the two files of the audit log: the Policy, and the kubeconfig of the webhook.
+
+Each reader returns JSON that refers to no other file, so that it can be handed to another master.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import json
+import os
+import re
+from typing import Any, Final
+from urllib.parse import urlsplit
+
+from knarr.client import kube_file
+from knarr.client.kube_file import KubeFile, KubeFileError, OneOf, Required, Steps, Unsupported
+
+_STAGES: Final = [OneOf("RequestReceived", "ResponseStarted", "ResponseComplete", "Panic")]
+_RULE: Final = {
+    "level": Required(OneOf("None", "Metadata", "Request", "RequestResponse")),
+    "users": [str],
+    "userGroups": [str],
+    "verbs": [str],
+    "resources": [{"group": str, "resources": [str], "resourceNames": [str]}],
+    "namespaces": [str],
+    "nonResourceURLs": [str],
+    "omitStages": _STAGES,
+    "omitManagedFields": bool,
+}
+_POLICY: Final = {"metadata": object, "rules": Required([_RULE]), "omitStages": _STAGES, "omitManagedFields": bool}
+_GROUP: Final = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+
+_CLUSTER: Final = {
+    "server": Required(str),
+    "certificate-authority": str,
+    "certificate-authority-data": str,
+    "tls-server-name": str,
+    "insecure-skip-tls-verify": bool,
+    "proxy-url": str,
+    "disable-compression": bool,  # nothing is compressed
+    "extensions": object,
+}
+_USER: Final = {
+    **dict.fromkeys(("client-certificate", "client-certificate-data", "client-key", "client-key-data"), str),
+    **dict.fromkeys(("token", "tokenFile", "username", "password"), str),
+    **dict.fromkeys(
+        ("exec", "auth-provider", "as", "as-uid", "as-groups", "as-user-extra"),
+        Unsupported("use a client certificate, a token or a password"),
+    ),
+    "extensions": object,
+}
+_CONTEXT: Final = {"cluster": Required(str), "user": str, "namespace": str, "extensions": object}
+_KUBECONFIG: Final = {
+    "current-context": Required(str),
+    "contexts": [{"name": str, "context": Required(_CONTEXT)}],
+    "clusters": [{"name": str, "cluster": Required(_CLUSTER)}],
+    "users": [{"name": str, "user": _USER}],
+    "preferences": object,
+    "extensions": object,
+}
+
+
+def read_policy(path: str) -> str:
+    """An audit.k8s.io/v1 Policy. Raises KubeFileError. Source: k8s.io/apiserver, `pkg/apis/audit/validation`."""
+    file = kube_file.read(path, "Policy", ("audit.k8s.io/v1",), _POLICY)
+    for index, rule in enumerate(file.value["rules"]):
+        _check_rule(file, rule, ("rules", index))
+    file.value.pop("metadata", None)
+    return json.dumps(file.value, indent=1, sort_keys=True)
+
+
+def _check_rule(file: KubeFile, rule: dict[str, Any], at: Steps) -> None:
+    if rule.get("nonResourceURLs") and (rule.get("resources") or rule.get("namespaces")):
+        raise file.error((*at, "nonResourceURLs"), "cannot be in one rule with resources or namespaces")
+    for index, url in enumerate(rule.get("nonResourceURLs", ())):
+        if url != "*" and (not url.startswith("/") or "*" in url[:-1]):
+            raise file.error((*at, "nonResourceURLs", index), "must begin with /, and may have a * only at its end")
+    for index, each in enumerate(rule.get("resources", ())):
+        group = each.get("group", "")
+        if group and (len(group) > 253 or not _GROUP.fullmatch(group)):
+            problem = f'{json.dumps(group)} is not an API group, such as apps, or "" for the core group'
+            raise file.error((*at, "resources", index, "group"), problem)
+        if each.get("resourceNames") and not each.get("resources"):
+            raise file.error((*at, "resources", index, "resourceNames"), "needs at least one entry in resources")
+
+
+def read_webhook(path: str) -> str:
+    """A kubeconfig with only its current context, and the files that it names. Raises KubeFileError."""
+    file = kube_file.read(path, "Config", ("v1",), _KUBECONFIG)
+    context, at = _entry(file, "context", file.value["current-context"], ("current-context",))
+    cluster, cluster_at = _entry(file, "cluster", context["cluster"], (*at, "cluster"))
+    user, user_at = _entry(file, "user", context["user"], (*at, "user")) if context.get("user") else ({}, at)
+    _check_url(file, cluster, (*cluster_at, "server"), ("https", "http"))
+    _check_url(file, cluster, (*cluster_at, "proxy-url"), ("http", "socks5"))
+    authority = _inline_pem(file, cluster, (*cluster_at, "certificate-authority"), b"CERTIFICATE")
+    certificate = _inline_pem(file, user, (*user_at, "client-certificate"), b"CERTIFICATE")
+    if certificate != _inline_pem(file, user, (*user_at, "client-key"), b"PRIVATE KEY"):
+        raise file.error(user_at, "needs both client-certificate and client-key, or neither")
+    if authority and cluster.get("insecure-skip-tls-verify"):
+        raise file.error((*cluster_at, "insecure-skip-tls-verify"), "cannot be combined with a certificate authority")
+    if name := user.pop("tokenFile", ""):
+        user["token"] = _referred(file, name, (*user_at, "tokenFile")).decode(errors="replace").strip()
+    if not re.fullmatch(r"[ -~]*", user.get("token", "")):
+        raise file.error(user_at, "the token must be one line of ASCII characters")
+    flat = {
+        "apiVersion": "v1",
+        "kind": "Config",
+        "current-context": "webhook",
+        "contexts": [{"name": "webhook", "context": {"cluster": "webhook", "user": "webhook"}}],
+        "clusters": [{"name": "webhook", "cluster": cluster}],
+        "users": [{"name": "webhook", "user": user}],
+    }
+    return json.dumps(flat, indent=1, sort_keys=True)
+
+
+def _entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[dict[str, Any], Steps]:
+    """The context, cluster or user with this name, and where it is."""
+    for index, each in enumerate(file.value.get(f"{kind}s", ())):
+        if each.get("name") == name:
+            content = {key: value for key, value in each.get(kind, {}).items() if key != "extensions"}
+            return content, (f"{kind}s", index, kind)
+    raise file.error(named_at, f"{kind}s has no {json.dumps(name)}")
+
+
+def _check_url(file: KubeFile, cluster: dict[str, Any], at: Steps, schemes: tuple[str, ...]) -> None:
+    if not (url := cluster.get(str(at[-1]))):
+        return
+    try:
+        parts = urlsplit(url)
+        valid = parts.scheme in schemes and parts.hostname and parts.port != 0 and re.fullmatch(r"[!-~]+", url)
+    except ValueError:
+        valid = False
+    if not valid:
+        raise file.error(at, f"must be a URL that begins with {':// or '.join(schemes)}://")
+    if at[-1] == "server" and (parts.username or parts.query or parts.fragment):
+        raise file.error(at, "may have a path, but no user, query or fragment")
+
+
+def _inline_pem(file: KubeFile, section: dict[str, Any], at: Steps, label: bytes) -> bool:
+    """Replace the field that names a file by the one with its content. Returns whether there is any."""
+    field = str(at[-1])
+    name, data = section.pop(field, ""), section.pop(f"{field}-data", "")
+    if name and data:
+        raise file.error(at, f"cannot be combined with {field}-data")
+    if not name and not data:
+        return False
+    at = at if name else (*at[:-1], f"{field}-data")
+    try:
+        pem = _referred(file, name, at) if name else base64.b64decode("".join(data.split()), validate=True)
+    except (binascii.Error, UnicodeError):
+        raise file.error(at, "is not base64") from None
+    if label + b"-----" not in pem:
+        raise file.error(at, f"contains no {label.decode().lower()} in PEM format")
+    section[f"{field}-data"] = base64.b64encode(pem).decode()
+    return True
+
+
+def _referred(file: KubeFile, name: str, at: Steps) -> bytes:
+    try:
+        return kube_file.content_of(os.path.join(os.path.dirname(file.path), name))
+    except KubeFileError as error:
+        raise file.error(at, str(error)) from None
