@@ -22,6 +22,11 @@ def _known() -> Mapping[str, Any]:
     return dict(json.loads(resources.files("knarr.api").joinpath("_tables", "kinds.json").read_bytes()))
 
 
+def built_in_groups() -> frozenset[str]:
+    """The API groups of Kubernetes' own kinds; "" is the core group."""
+    return frozenset("/".join(name.split("/")[:-2]) for name in _known())
+
+
 def complete(kind: Kind) -> Kind:
     """The kind with its names, scope, verbs, type and column descriptions. Kinds that Kubernetes does not have are
     returned unchanged.

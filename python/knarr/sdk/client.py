@@ -38,6 +38,7 @@ from knarr.sdk.streams import Command, Listing, Logs
 from knarr.sdk.wait import Condition, WaitTimeout, parse, why_not
 
 if TYPE_CHECKING:
+    from knarr.diagnosis import Diagnosis
     from knarr.sdk.forward import Forward
     from knarr.sdk.informer import Index, Informer
     from knarr.sdk.sync import SyncClient
@@ -254,6 +255,18 @@ class Client(LogSearch):
         from knarr.sdk.informer import Informer
 
         return Informer(self, kind, namespace, selector(labels), selector(fields), index or {}, on_change)
+
+    async def why(self, target: Any = None, name: str = "", namespace: str | None = None) -> Diagnosis:
+        """What is wrong with an object, down to the cause; without one, with anything in the namespace. `print` the
+        result for the text of `knarr why`. Raises NotFound."""
+        from knarr.diagnosis import diagnose, diagnose_all
+
+        if target is None:
+            if name:
+                raise InputError(f"the kind of {name!r} is missing")
+            return await diagnose_all(self._http, self._kinds.area(workloads.PODS, namespace))
+        found = await self._kinds.target(target, name, namespace)
+        return await diagnose(self._http, found.resource, found.name, found.namespace)
 
     # ---- writing ----
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
 from functools import wraps
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
@@ -15,6 +15,9 @@ from knarr.sdk.client import PAGE, Client, Event, K, Manifest, Selector
 from knarr.sdk.informer import Index, SyncInformer
 from knarr.sdk.streams import Ended, Session
 from knarr.sdk.wait import Condition
+
+if TYPE_CHECKING:
+    from knarr.diagnosis import Diagnosis
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -175,6 +178,9 @@ class SyncClient:
             return client, informer
 
         return SyncInformer(make)
+
+    def why(self, target: Any = None, name: str = "", namespace: str | None = None) -> Diagnosis:
+        return finish(self._client.why(target, name, namespace))
 
     def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
         return finish(self._client.create(what, namespace=namespace, dry_run=dry_run))

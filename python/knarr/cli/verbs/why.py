@@ -1,0 +1,67 @@
+"""knarr why: says what is wrong with an object, a namespace or the cluster."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from knarr.cluster.refusal import Refusal
+
+if TYPE_CHECKING:
+    from knarr.diagnosis import Diagnosis
+    from knarr.kubectl.session import Session
+
+
+@click.command(context_settings={"ignore_unknown_options": True})
+@click.argument("arguments", metavar="[KIND/NAME]", nargs=-1, type=click.UNPROCESSED)
+@click.option("-n", "--namespace", metavar="NAME", default="", help="The namespace.  [default: as for kubectl]")
+@click.option("-A", "--all-namespaces", is_flag=True, help="Examine the whole cluster, including its nodes.")
+@click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
+@click.pass_context
+def command(
+    context: click.Context, /, arguments: tuple[str, ...], namespace: str, all_namespaces: bool, output: str
+) -> None:
+    """Say what is wrong with an object, or with anything in a namespace.
+
+    It follows owners and references down to the cause, and prints the evidence and what to do. It works with any
+    Kubernetes cluster, only reads, and takes kubectl's global flags, such as --context. The exit code is 0 only if
+    the result is healthy."""
+    import json
+
+    from knarr.cli.main import local_kubeconfig, write_utf8
+    from knarr.client.errors import ApiError, InputError
+    from knarr.client.kubeconfig import ConfigError
+    from knarr.diagnosis.wording import printable
+    from knarr.kubectl.errors import CommandError, UsageError, text
+    from knarr.kubectl.flags import parse
+    from knarr.kubectl.session import GLOBAL, Session
+
+    try:
+        line = parse(GLOBAL, [f"--namespace={namespace}", *arguments], command="knarr why")
+    except UsageError as error:
+        raise click.UsageError(str(error).partition("\n")[0]) from None
+    words = line.words[0].rsplit("/", 1) if len(line.words) == 1 else line.words
+    if words and (len(words) != 2 or not all(words) or "/" in words[1]):
+        raise click.UsageError("name one object as KIND/NAME, such as deployment/web, or nothing for the namespace")
+    if words and all_namespaces:
+        raise click.UsageError("an object is in one namespace: use -n instead of -A")
+    try:
+        diagnosis = _diagnose(Session(line.flags, "knarr", local_kubeconfig), words, all_namespaces)
+    except (ApiError, CommandError, ConfigError, InputError) as error:
+        raise Refusal(printable(text(error).removeprefix("error: "))) from None
+    write_utf8()
+    click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else str(diagnosis))
+    context.exit(0 if diagnosis.status == "healthy" else 1)
+
+
+def _diagnose(session: Session, words: list[str], all_namespaces: bool) -> Diagnosis:
+    """words: kind and name, or none."""
+    from knarr.client.wire import finish
+    from knarr.diagnosis import diagnose, diagnose_all
+    from knarr.sdk.kinds import Kinds
+
+    if not words:
+        return finish(diagnose_all(session.http, "" if all_namespaces else session.namespace))
+    target = finish(Kinds(session.http, session.namespace).target(*words))
+    return finish(diagnose(session.http, target.resource, target.name, target.namespace))

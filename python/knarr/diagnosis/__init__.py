@@ -1,0 +1,13 @@
+"""`knarr why`: follows owners and references from an object down to the cause of its trouble.
+
+Knows: the standard API, and what the statuses and Events of Kubernetes' controllers and nodes mean. Does not know:
+flags, the store, any particular cluster. It only reads. docs/why.md is the manual.
+
+Start reading at run.py, which has the check of each kind. A check gets an `Inquiry` (inquiry.py) and an object, and
+returns a `Verdict`. reader.py sends all requests, and report.py has the result.
+"""
+
+from knarr.diagnosis.report import Diagnosis, Finding, ObjectRef
+from knarr.diagnosis.run import diagnose, diagnose_all
+
+__all__ = ["Diagnosis", "Finding", "ObjectRef", "diagnose", "diagnose_all"]

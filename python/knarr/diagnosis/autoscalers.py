@@ -1,0 +1,84 @@
+"""HorizontalPodAutoscalers.
+
+Source: kube-controller-manager `pkg/controller/podautoscaler/horizontal.go`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
+from knarr.diagnosis.objects import API_SERVICES, at, condition, conditions_of, explanation, ref_of, title
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.wording import counted
+
+#: The API group that serves a metric, by the reason of the failure to get it.
+_METRICS_APIS: Final = {
+    "FailedGetResourceMetric": "metrics.k8s.io",
+    "FailedGetContainerResourceMetric": "metrics.k8s.io",
+    "FailedGetPodsMetric": "custom.metrics.k8s.io",
+    "FailedGetObjectMetric": "custom.metrics.k8s.io",
+    "FailedGetExternalMetric": "external.metrics.k8s.io",
+}
+
+
+async def check_autoscaler(inquiry: Inquiry, item: Object) -> Verdict:
+    where, active = ref_of(item), condition(item, "ScalingActive")
+    if not conditions_of(item):
+        severity = inquiry.waiting(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        text = f"no controller has processed {title(item)}"
+        return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
+    if unable := condition(item, "AbleToScale", "False"):
+        return Verdict("it cannot scale", await _target_causes(inquiry, item) or [_cannot_scale(inquiry, item, unable)])
+    if active.get("reason") == "ScalingDisabled":
+        return Verdict("it is inactive while its target has 0 replicas", conclusive=False)
+    if active.get("status") == "False":
+        return Verdict("it cannot compute the number of replicas", await _no_metrics(inquiry, item, active))
+    summary = f"it wants {counted(at(item, 'status', 'desiredReplicas') or 0, 'replica')}"
+    if condition(item, "ScalingLimited", "True").get("reason") == "TooManyReplicas":
+        text = f"{title(item)} needs more replicas than its maximum of {item['spec']['maxReplicas']}"
+        return Verdict(summary, [inquiry.cause("warning", "AtMaximum", text, where, hint="raise maxReplicas")])
+    return Verdict(summary, conclusive=bool(active))
+
+
+def _cannot_scale(inquiry: Inquiry, item: Object, entry: Object) -> Cause:
+    text, hint = f"{title(item)} cannot scale its target", "check scaleTargetRef"
+    return inquiry.cause("error", "CannotScale", text, ref_of(item), explanation(entry), hint=hint)
+
+
+async def _target_causes(inquiry: Inquiry, item: Object, *, follow: bool = False) -> list[Cause]:
+    """follow: also what is wrong with a target that exists."""
+    target, namespace = item["spec"]["scaleTargetRef"], ref_of(item).namespace
+    group = (target.get("apiVersion") or "").rpartition("/")[0]
+    for resource in (each.resource for each in await inquiry.reader.served()):
+        if (resource.group, resource.kind) == (group, target["kind"]):
+            found = await inquiry.reader.get(resource, target["name"], namespace)
+            if found is MISSING:
+                evidence, hint = f"{title(item)} scales it", "create it, or correct scaleTargetRef"
+                return [inquiry.missing(resource, target["name"], namespace, evidence, hint=hint)]
+            return await inquiry.causes_of([found] if found and follow else [])
+    return []
+
+
+async def _no_metrics(inquiry: Inquiry, item: Object, active: Object) -> list[Cause]:
+    group, message = _METRICS_APIS.get(active.get("reason", "")), active.get("message") or ""
+    if group is None:
+        return [_cannot_scale(inquiry, item, active)]
+    text, hint = f"{title(item)} gets no metrics", f"check that {group} has this metric; new pods have none at first"
+    cause = inquiry.cause("error", "NoMetrics", text, ref_of(item), message, hint=hint)
+    if "missing request for" in message:
+        cause.hint = "a target in percent needs resources.requests in every container of the pods"
+        return [cause]
+    if all(each.resource.group != group for each in await inquiry.reader.served()):
+        apis = await inquiry.reader.objects(API_SERVICES)
+        own = [each for each in apis or () if at(each, "spec", "group") == group]
+        if own or apis is None:
+            return [cause, *await inquiry.causes_of(own)]
+        cause.evidence.append(f"the cluster does not serve the API {group}")
+        cause.hint = (
+            "install metrics-server" if group == "metrics.k8s.io" else "install a metrics adapter that serves it"
+        )
+        return [cause]
+    causes = await _target_causes(inquiry, item, follow=True)
+    return [*causes, cause] if has_error(causes) else [cause]

@@ -1,0 +1,259 @@
+"""Why a container does not start, ends, or is not ready.
+
+Source: kubelet `pkg/kubelet/images`, `kuberuntime` and `prober`.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.codec import json_dumps
+from knarr.diagnosis import references
+from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry
+from knarr.diagnosis.objects import SECRETS, at, explanation, name_of, namespace_of, seconds_of
+from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
+from knarr.diagnosis.reader import MISSING, Event
+from knarr.diagnosis.report import Severity
+from knarr.diagnosis.wording import counted
+from knarr.kits.human_time import duration
+
+_IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
+_STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing")
+#: A pattern in the runtime's error, and what to do. Registries deny access to a repository that does not exist.
+_PULL_HINTS: Final = (
+    (r"no match for platform|no matching manifest", "build the image for the node's architecture"),
+    (r"toomanyrequests|\b429 ", "the registry limits its requests: log in with imagePullSecrets, or use a mirror"),
+    (r"denied|[Uu]nauthorized|authoriz|\b40[13] ", "check the image's name; if it is private, check imagePullSecrets"),
+    (r"x509|certificate|HTTP response to HTTPS", "configure the registry's CA or protocol on the node"),
+    (r"no such host|dial tcp|timeout|connection re", "check the image's name, and that the node reaches its registry"),
+    (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
+)
+_CRASH_LOOP_RESTARTS: Final = 3
+_STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
+
+
+@dataclass(frozen=True, slots=True)
+class Container:
+    """A container of a pod that is being examined. is_init: it must end before the next one starts."""
+
+    inquiry: Inquiry
+    pod: Object
+    spec: Object
+    status: Object
+    is_init: bool
+
+    @property
+    def name(self) -> str:
+        return str(self.spec["name"])
+
+    def __str__(self) -> str:
+        return f"{'init container' if self.is_init else 'container'} {self.name}"
+
+    async def events(self) -> list[Event]:
+        return [each for each in await self.inquiry.reader.events(self.pod) if each.container == self.name]
+
+    async def cause(
+        self, severity: Severity, reason: str, message: str, *evidence: str, hint: str = "", identity: Hashable = None
+    ) -> Cause:
+        """Equal containers that fail in the same way have one cause."""
+        if identity is None:  # the name of the token's volume differs in each pod
+            identity = json_dumps({key: value for key, value in self.spec.items() if key != "volumeMounts"})
+        where = await self.inquiry.workload_of(self.pod)
+        return self.inquiry.cause(severity, reason, message, where, *evidence, hint=hint, identity=identity)
+
+    async def add_log(self, cause: Cause, *, previous: bool) -> Cause:
+        if cause.is_new:
+            lines = await self.inquiry.reader.log(self.pod, self.name, previous=previous)
+            cause.logs = lines or []
+            if lines == [] and cause.reason == "ContainerExited":
+                cause.evidence.append("its log is empty")
+        return cause
+
+    def logs_command(self, *, previous: bool) -> str:
+        flags = f"-n {namespace_of(self.pod)} -c {self.name}{' --previous' * previous}"
+        return f"knarr logs {name_of(self.pod)} {flags}"
+
+
+async def check_container(container: Container) -> list[Cause]:
+    """Empty if it is fine, or waits for something else in the pod."""
+    state, last = container.status.get("state") or {}, at(container.status, "lastState", "terminated")
+    if (ended := state.get("terminated")) is not None:
+        must_run = not container.is_init and container.pod["spec"].get("restartPolicy") == "Always"
+        return [await _ended(container, ended, "error")] if ended["exitCode"] or must_run else []
+    if "running" in state:
+        return await _running(container, state["running"], last)
+    waiting = state.get("waiting") or {}
+    reason, message = waiting.get("reason") or "", waiting.get("message") or ""
+    if reason == "CrashLoopBackOff" and last:
+        return [await _ended(container, last, "error")]
+    if reason in _STARTING_REASONS:
+        return []
+    if reason in (*_IMAGE_REASONS, "InvalidImageName", "ErrImageNeverPull"):
+        return [await _image(container, reason, message)]
+    if reason == "CreateContainerConfigError":
+        needed = references.of_environment(container.pod, container.spec)
+        if causes := await references.broken(container.inquiry, container.pod, needed, [message]):
+            return causes
+        if references.is_about_a_reference(message):
+            text = f"{container} waits for the node to try again"
+            return [await container.cause("progressing", "Retrying", text, f"this is no longer so: {message}")]
+    if reason == "RunContainerError" and last and last.get("reason") == "StartError":
+        return [await _ended(container, last, "error")]
+    hint = "correct what the node reports"
+    if "runAsNonRoot" in message:
+        hint = "set securityContext.runAsUser to a number other than 0, or give the image such a user"
+    evidence = f"the node of pod {name_of(container.pod)} reports {explanation(waiting)}"
+    return [await container.cause("error", "CannotStart", f"{container} cannot start", evidence, hint=hint)]
+
+
+async def _image(container: Container, reason: str, message: str) -> Cause:
+    image, pod, reader = container.spec["image"], container.pod, container.inquiry.reader
+    if reason == "InvalidImageName":
+        text, hint = f"{image} is not a valid name of an image", "correct it; a repository's name is in lower case"
+        return await container.cause("error", reason, text, message, hint=hint, identity=image)
+    if reason == "ErrImageNeverPull":
+        text = f"image {image} is not on the node, and imagePullPolicy is Never"
+        evidence = f"pod {name_of(pod)} is on node {pod['spec']['nodeName']}"
+        hint = "load the image on the node, or allow the pull"
+        return await container.cause("error", "MissingImage", text, evidence, hint=hint, identity=image)
+    secrets = tuple(each["name"] for each in pod["spec"].get("imagePullSecrets") or () if each.get("name"))
+    cause = await container.cause("error", "ImagePull", f"image {image} cannot be pulled", identity=(image, secrets))
+    if cause.is_new:
+        error = message.removeprefix(f'Back-off pulling image "{image}"').removeprefix(": ")
+        if not error:  # before 1.32, only an Event has it during the back-off
+            failures = (each.message for each in await container.events() if each.message.startswith("Failed to pull"))
+            error = next(failures, message)
+        cause.evidence.append(f"node {pod['spec']['nodeName']} reports: {error.removeprefix('ErrImagePull: ')}")
+        hints = (hint for pattern, hint in _PULL_HINTS if re.search(pattern, error.replace(image, "")))
+        cause.hint = next(hints, "check the image's name and the registry")
+        for name in secrets:
+            if await reader.get(SECRETS, name, namespace_of(pod), metadata=True) is MISSING:
+                cause.evidence.append(f"its imagePullSecret {name} does not exist")
+        if container.spec.get("imagePullPolicy") == "Always":
+            cause.hint += "; an image that is already on the node needs imagePullPolicy: IfNotPresent"
+    return cause
+
+
+async def _ended(container: Container, ended: Object, severity: Severity) -> Cause:
+    """ended: the state `terminated` of its latest run that is over."""
+    inquiry, code, reason = container.inquiry, ended["exitCode"], ended.get("reason")
+    previous = "terminated" not in container.status["state"]
+    history = f"in pod {name_of(container.pod)}, it "
+    started, finished = seconds_of(ended.get("startedAt")), seconds_of(ended.get("finishedAt"))
+    history += f"ended {inquiry.ago(finished)}" if finished else "has ended"
+    history += f" after running for {duration(finished - started)}" if 0 < started <= finished else ""
+    if restarts := container.status.get("restartCount"):
+        history += f", and has had {counted(restarts, 'restart')}"
+    if reason in ("StartError", "ContainerCannotRun"):
+        hint = "correct what the runtime reports"
+        if re.search(r"exec: .*(not found|no such file|permission denied)", ended.get("message") or ""):
+            hint = "correct the command: it must be an executable file in the image"
+        evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
+        return await container.cause(severity, "CannotStart", f"{container} cannot start", evidence, hint=hint)
+    if reason == "OOMKilled":
+        cause = await _out_of_memory(container, severity, history)
+    elif reason in ("ContainerStatusUnknown", "Unknown"):
+        text, hint = f"the node lost track of {container}", "see whether the node or its runtime has restarted"
+        return await container.cause(severity, "ContainerLost", text, history, explanation(ended), hint=hint)
+    elif stopped := await _stopped_by_node(container, ended, severity, history):
+        cause = stopped
+    else:
+        hint = f"see the whole log: {container.logs_command(previous=previous)}"
+        text = f"{container} exited with code {code}{_signal(code)}"
+        if code == 0:
+            text = f"{container} exited with code 0, but is meant to keep running"
+            hint = "keep its process in the foreground; for work that ends, use a Job"
+        message = f"its termination message: {ended['message']}" if ended.get("message") else ""
+        cause = await container.cause(severity, "ContainerExited", text, history, message, hint=hint)
+    return await container.add_log(cause, previous=previous)
+
+
+def _signal(code: int) -> str:
+    return f" (usually {signal.Signals(code - 128).name})" if 128 < code < 160 else ""
+
+
+async def _out_of_memory(container: Container, severity: Severity, history: str) -> Cause:
+    limit = at(container.spec, "resources", "limits", "memory")
+    if limit:
+        evidence, hint = f"its memory limit is {limit}", "raise resources.limits.memory, or make it use less"
+    else:
+        evidence = "it has no memory limit of its own, so its pod or its node ran out"
+        hint = "set resources.requests.memory to what it needs, or make it use less"
+    text = f"{container} was killed because it ran out of memory"
+    return await container.cause(severity, "OutOfMemory", text, evidence, history, hint=hint)
+
+
+async def _stopped_by_node(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
+    """Only Events tell this from a crash. A node drops most repeated ones, so an earlier Event counts as well if the
+    exit code fits."""
+    if not any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle")):
+        return None
+    events = await container.events()
+    for event in events:
+        if event.time < seconds_of(ended.get("startedAt")) and ended["exitCode"] not in _STOPPED_CODES:
+            break
+        if event.reason == "FailedPostStartHook":
+            text = f"{container} was stopped because its postStart hook failed"
+            hint = "correct lifecycle.postStart"
+            return await container.cause(severity, "HookFailed", text, event.message, history, hint=hint)
+        if event.reason == "Killing" and (match := re.search(r"failed (liveness|startup) probe", event.message)):
+            probe = match[1]
+            text = f"{container} was stopped because its {probe} probe failed"
+            hint = "correct the probe or the application; if it starts slowly, "
+            hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
+            evidence = _probe_evidence(container, probe, events)
+            return await container.cause(severity, "ProbeFailed", text, *evidence, history, hint=hint)
+    return None
+
+
+async def _running(container: Container, running: Object, last: Object | None) -> list[Cause]:
+    inquiry, status, since = container.inquiry, container.status, running.get("startedAt")
+    works = status.get("ready") and not container.is_init
+    if last and has_restarted_recently(status, inquiry.now):
+        brief = seconds_of(last.get("finishedAt")) - seconds_of(last.get("startedAt")) < RECENT_SECONDS
+        if brief and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
+            return [await _ended(container, last, "error")]
+        causes = [await _ended(container, last, "warning")]
+    else:
+        causes = []
+    if works:
+        return causes
+    runs = f"in pod {name_of(container.pod)}, it has run for {inquiry.age(since)}"
+    if container.is_init:
+        hint = f"see what it waits for: {container.logs_command(previous=False)}"
+        severity = inquiry.waiting(since, START_SECONDS)
+        cause = await container.cause(severity, "Initializing", f"{container} has not finished", runs, hint=hint)
+        return [*causes, await container.add_log(cause, previous=False)]
+    probe = "startup" if "startupProbe" in container.spec and not status.get("started") else "readiness"
+    if (settings := container.spec.get(f"{probe}Probe")) is None:
+        return causes
+    patience = settings.get("initialDelaySeconds", 0) + settings["periodSeconds"] * (settings["failureThreshold"] + 1)
+    if inquiry.waiting(since, patience) == "progressing":
+        text = f"{container} has not passed its {probe} probe yet"
+        cause = await container.cause("progressing", "Starting", text)
+    else:
+        text, hint = f"{container} fails its {probe} probe", "correct the probe or the application"
+        cause = await container.cause("error", "ProbeFailed", text, hint=hint)
+        await container.add_log(cause, previous=False)
+    if cause.is_new:
+        cause.evidence[:0] = [*_probe_evidence(container, probe, await container.events()), runs]
+    return [*causes, cause]
+
+
+def _probe_evidence(container: Container, probe: str, events: list[Event]) -> list[str]:
+    settings = container.spec.get(f"{probe}Probe") or {}
+    if request := settings.get("httpGet"):
+        action = f"gets {request.get('path', '/')} on port {request['port']}"
+    elif target := settings.get("tcpSocket") or settings.get("grpc"):
+        action = f"connects to port {target['port']}"
+    else:
+        action = f"runs: {' '.join(at(settings, 'exec', 'command') or ())}"
+    failures = (each for each in events if each.reason == "Unhealthy" and each.message.lower().startswith(probe))
+    failure = next(failures, None)
+    latest = f"{container.inquiry.ago(failure.time)}: {failure.message.rstrip(':')}" if failure else ""
+    return [f"the probe {action}", latest]

@@ -1,0 +1,81 @@
+"""Kinds without a check of their own: their conditions, by Kubernetes' API conventions, and what they own."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+
+from knarr.api._names import built_in_groups
+from knarr.client.protocol import Object
+from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import (
+    CLAIMS,
+    CRON_JOBS,
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    JOBS,
+    REPLICA_SETS,
+    SERVICES,
+    STATEFUL_SETS,
+    conditions_of,
+    explanation,
+    is_outdated,
+    namespace_of,
+    ref_of,
+    title,
+    uid_of,
+)
+from knarr.diagnosis.wording import listed
+from knarr.diagnosis.workloads import controller_uid
+
+#: Whether True is good or bad cannot be known for other types.
+_SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
+_GOOD: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
+_BAD: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
+_OWNED: Final = (DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS, CRON_JOBS, JOBS, SERVICES, CLAIMS)
+
+
+@cache
+def is_custom(group: str) -> bool:
+    return group not in built_in_groups()
+
+
+async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
+    where, causes, good = ref_of(item), [], []
+    for each in conditions_of(item):
+        type_, status = each["type"], str(each["status"]).capitalize()
+        text, details = f"{title(item)} reports {type_}={status}", explanation(each)
+        if is_outdated(item, each) and type_ in (*_GOOD, *_BAD):
+            text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check its operator"
+            evidence = f"for an earlier version, it reported {type_}={status}{f' ({details})' if details else ''}"
+            causes.append(inquiry.cause("progressing", "NotObserved", text, where, evidence, hint=hint))
+        elif (type_ in _GOOD and status == "False") or (type_ in _BAD and status == "True"):
+            causes.append(inquiry.cause("error", "Condition", text, where, details, hint="see its controller's log"))
+        elif type_ in _GOOD and status != "True":
+            severity = inquiry.waiting(each.get("lastTransitionTime"), START_SECONDS)
+            causes.append(inquiry.cause(severity, "Condition", text, where, details))
+        elif type_ in _SUMMARIES:
+            good.append(f"{type_}=True")
+    if causes:
+        summary = "its conditions show trouble"
+    elif good:
+        summary = f"it reports {listed(good)}"
+    elif conditions_of(item):
+        summary = (
+            f"none of its conditions is known to mean health: {listed(each['type'] for each in conditions_of(item))}"
+        )
+    else:
+        summary = "it exists, but has no conditions to judge it by"
+    if where.namespace and is_custom(where.api_version.rpartition("/")[0]):
+        owned = await _owned_causes(inquiry, item)
+        summary += "; something that it owns has a problem" * bool(owned)
+        causes = owned + causes
+    return Verdict(summary, causes, conclusive=bool(good))
+
+
+async def _owned_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
+    namespace, uid, causes = namespace_of(item), uid_of(item), []
+    for resource in _OWNED:
+        causes += await inquiry.causes_of(await inquiry.reader.grouped(resource, namespace, controller_uid, uid) or ())
+    index = await inquiry.reader.all_pods(namespace)
+    return causes + await inquiry.causes_of_pods(index.by_owner.get(uid, ()) if index else ())

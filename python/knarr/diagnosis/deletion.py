@@ -1,0 +1,102 @@
+"""Objects and namespaces that are deleted, but do not go away.
+
+Source: kube-controller-manager `pkg/controller/namespace/deletion`.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.client.workloads import PODS
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
+from knarr.diagnosis.objects import API_SERVICES, at, condition, name_of, namespace_of, ref_of, title
+from knarr.diagnosis.wording import listed
+
+#: What the finalizers of Kubernetes' own controllers wait for. Removing one by hand loses data or leaks resources.
+_BUILT_IN: Final = {
+    "kubernetes.io/pvc-protection": "delete the pods that use it",
+    "kubernetes.io/pv-protection": "delete the claim that is bound to it",
+    "foregroundDeletion": "it stays until the objects that it owns are gone: see why they stay",
+    "orphan": "check that the garbage collector runs",
+    "batch.kubernetes.io/job-tracking": "check that the Job controller runs",
+    "service.kubernetes.io/load-balancer-cleanup": "check the controller that removes its load balancer",
+    "customresourcecleanup.apiextensions.k8s.io": "it stays until all objects of its kind are gone: see why they stay",
+}
+_NAMESPACE_FAILURES: Final = (
+    "NamespaceDeletionDiscoveryFailure",
+    "NamespaceDeletionGroupVersionParsingFailure",
+    "NamespaceDeletionContentFailure",
+    "NamespaceFinalizersRemaining",
+    "NamespaceContentRemaining",
+)
+
+
+async def check_deleted(inquiry: Inquiry, item: Object) -> Verdict:
+    causes = await finalizers(inquiry, item)
+    return Verdict("it is being deleted", causes, conclusive=False)
+
+
+async def finalizers(inquiry: Inquiry, item: Object) -> list[Cause]:
+    """Objects of one kind that wait for the same finalizer have one cause."""
+    deleted, namespace, causes = item["metadata"]["deletionTimestamp"], namespace_of(item), []
+    severity = inquiry.waiting(deleted, REACTION_SECONDS, "error")
+    for finalizer in item["metadata"].get("finalizers") or ():
+        group = item["apiVersion"].rpartition("/")[0]
+        target = shlex.quote(f"{item['kind'].lower()}{'.' * bool(group)}{group}/{name_of(item)}")
+        edit = f"knarr edit {target}" + (f" -n {namespace}" if namespace else "")
+        hint = f"check the controller that owns the finalizer; to skip its cleanup, remove the finalizer: {edit}"
+        cause = inquiry.cause(
+            severity,
+            "Finalizer",
+            f"the deletion of a {item['kind']} waits for the finalizer {finalizer}",
+            ref_of(item),
+            f"{title(item)} was deleted {inquiry.age(deleted)} ago",
+            hint=_BUILT_IN.get(finalizer, hint),
+            identity=finalizer,
+        )
+        if finalizer == "kubernetes.io/pvc-protection" and cause.is_new:
+            users = [pod for pod in await inquiry.reader.pods(namespace, {}) or () if name_of(item) in pod.claims]
+            cause.evidence += [f"it is used by pod {listed(pod.name for pod in users)}"] if users else []
+        causes.append(cause)
+    return causes
+
+
+async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
+    """Only the Namespace itself, and what keeps it from being deleted."""
+    name, deleted = name_of(namespace), namespace["metadata"].get("deletionTimestamp")
+    if not deleted:
+        return Verdict("it is active")
+    messages = {each: condition(namespace, each, "True").get("message") or "" for each in _NAMESPACE_FAILURES}
+    causes = await _remaining(inquiry, name, messages["NamespaceContentRemaining"])
+    if failure := messages["NamespaceDeletionDiscoveryFailure"]:
+        apis = await inquiry.reader.objects(API_SERVICES) or ()
+        named = (each for each in apis if f"{at(each, 'spec', 'group')}/{at(each, 'spec', 'version')}:" in failure)
+        for cause in await inquiry.causes_of(named):
+            cause.evidence.append("no namespace can be deleted while an API is unavailable")
+            causes.append(cause)
+    causes += await finalizers(inquiry, namespace)
+    if not causes or (not has_error(causes) and any(messages[each] for each in _NAMESPACE_FAILURES[:3])):
+        others = [each for each in at(namespace, "spec", "finalizers") or () if each != "kubernetes"]
+        evidence = [*messages.values(), f"spec.finalizers has {listed(others)}" if others else ""]
+        severity = inquiry.waiting(deleted, REACTION_SECONDS, "error" if any(evidence) else "unknown")
+        text = f"the deletion of namespace {name} has not finished"
+        hint = "remove what remains" if any(evidence) else "check that the namespace controller runs"
+        hint *= severity != "progressing"
+        causes.append(inquiry.cause(severity, "NamespaceTerminating", text, ref_of(namespace), *evidence, hint=hint))
+    return Verdict(f"it was deleted {inquiry.age(deleted)} ago, and still exists", causes)
+
+
+async def _remaining(inquiry: Inquiry, namespace: str, message: str) -> list[Cause]:
+    """message: `Some resources are remaining: configmaps. has 1 resource instances, ...`"""
+    remaining = {each.rstrip(".") for each in re.findall(r"(\S+) has \d+ resource instances", message)}
+    causes: list[Cause] = []
+    for served in await inquiry.reader.served() if remaining else ():
+        if served.resource == PODS and "pods" in remaining:
+            causes += await inquiry.causes_of_pods(await inquiry.reader.pods(namespace, {}) or ())
+        elif served.resource.group_resource in remaining:
+            items = await inquiry.reader.objects(served.resource, namespace, metadata=True) or ()
+            causes += await inquiry.causes_of(each for each in items if "deletionTimestamp" in each["metadata"])
+    return causes

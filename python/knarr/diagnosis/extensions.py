@@ -1,0 +1,85 @@
+"""What the API server calls: admission webhooks and aggregated APIs."""
+
+from __future__ import annotations
+
+from knarr.client.protocol import Object
+from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import SERVICES, WEBHOOK_CONFIGURATIONS, at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.report import ObjectRef
+from knarr.diagnosis.services import backend_causes, ready_endpoints
+
+
+async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
+    """A webhook has no status, so this can only find one that has nobody to respond."""
+    causes = [
+        cause for each in configuration.get("webhooks") or () for cause in await _down(inquiry, configuration, each)
+    ]
+    summary = "a webhook is down" if causes else "no webhook is known to be down, but none was called"
+    return Verdict(summary, causes, conclusive=False)
+
+
+async def _down(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
+    """The first cause is the webhook's, and the others are those of its Service."""
+    if not (target := at(webhook, "clientConfig", "service")):
+        return []
+    namespace, name = target["namespace"], target["name"]
+    service = await inquiry.reader.get(SERVICES, name, namespace)
+    if service is None or at(service, "spec", "type") == "ExternalName":
+        return []
+    if service is MISSING:
+        state = "does not exist"
+    elif all(each["port"] != target["port"] for each in service["spec"].get("ports") or ()):
+        state = f"has no port {target['port']}"
+    elif await ready_endpoints(inquiry, service) == 0:
+        state = "has no ready endpoint"
+    else:
+        return []
+    rejects = webhook.get("failurePolicy") != "Ignore"
+    cause = inquiry.cause(
+        "error" if rejects else "warning",
+        "WebhookDown",
+        f"the webhook {webhook['name']} is down",
+        ref_of(configuration),
+        f"its Service {namespace}/{name} {state}",
+        "the requests that it matches " + ("are rejected" if rejects else "skip it (failurePolicy: Ignore)"),
+        hint=f"repair its Service; if the webhook is no longer needed, remove it from {title(configuration)}",
+    )
+    return [cause, *((await inquiry.check(service)).causes if service else ())]
+
+
+async def failing_webhook(inquiry: Inquiry, name: str, caller: ObjectRef, error: str) -> list[Cause]:
+    """For a request that failed calling a webhook. Empty if that webhook no longer rejects requests."""
+    where, is_gone, target = caller, True, ""
+    for resource in WEBHOOK_CONFIGURATIONS:
+        configurations = await inquiry.reader.objects(resource)
+        is_gone &= configurations is not None
+        for configuration in configurations or ():
+            for webhook in configuration.get("webhooks") or ():
+                if webhook["name"] == name and webhook.get("failurePolicy") != "Ignore":
+                    if causes := await _down(inquiry, configuration, webhook):
+                        causes[0].evidence.append(error)
+                        return causes
+                    where, is_gone, target = ref_of(configuration), False, f"it is in {title(configuration)}"
+    if is_gone:
+        return []
+    hint = "check that its server runs, and that the API server reaches it"
+    if "x509" in error or "certificate" in error:
+        hint = "check its caBundle, and the names and dates of its certificate"
+    text = f"the last call of the webhook {name} failed"
+    return [inquiry.cause("error", "WebhookDown", text, where, error, target, hint=hint, identity=name)]
+
+
+async def check_api_service(inquiry: Inquiry, item: Object) -> Verdict:
+    available, target = condition(item, "Available"), at(item, "spec", "service")
+    if available.get("status") == "True":
+        return Verdict("it is available")
+    if not available:
+        return Verdict("its availability has not been checked yet", conclusive=False)
+    text = f"the API {item['spec'].get('group')}/{item['spec']['version']} is unavailable"
+    hint = f"repair its server; if that was uninstalled: knarr delete apiservice {name_of(item)}"
+    causes = [inquiry.cause("error", "APIUnavailable", text, ref_of(item), explanation(available), hint=hint)]
+    if target and available.get("reason") != "ServiceNotFound":
+        use = f"{title(item)} sends its requests to it"
+        causes += await backend_causes(inquiry, target["namespace"], target["name"], target.get("port"), use)
+    return Verdict("it is unavailable", causes)

@@ -1,0 +1,192 @@
+"""The state of one diagnosis: which objects were examined, and which causes were found."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from knarr.client.protocol import Object, Resource
+from knarr.codec import json_loads
+from knarr.diagnosis.objects import (
+    JOBS,
+    REPLICA_SETS,
+    controller_of,
+    namespace_of,
+    ref_of,
+    ref_to,
+    seconds_of,
+    uid_of,
+)
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.reader import Reader
+from knarr.diagnosis.report import Finding, ObjectRef, Severity
+from knarr.diagnosis.wording import printable
+from knarr.kits.human_time import duration
+
+#: How long a controller may take to react, and how long a start may take, before either counts as trouble.
+REACTION_SECONDS: Final = 30
+START_SECONDS: Final = 300
+SEVERITIES: Final[tuple[Severity, ...]] = ("error", "unknown", "progressing", "warning")  # the worst first
+_AFFECTED_MAX: Final = 20
+_EVIDENCE_MAX: Final = 6
+
+
+@dataclass(eq=False, slots=True)
+class Cause:
+    """A `Finding` while it is collected. is_new: it was found for the first time, so it is worth a request for more
+    evidence. related: other causes that were found with that evidence."""
+
+    severity: Severity
+    reason: str
+    message: str
+    object: ObjectRef
+    hint: str
+    evidence: list[str]
+    logs: list[str] = field(default_factory=list)
+    affected: list[ObjectRef] = field(default_factory=list)
+    related: list[Cause] = field(default_factory=list)
+    is_new: bool = True
+
+    def finding(self) -> Finding:
+        affected = sorted(self.affected, key=lambda each: each.kind == "Pod")
+        return Finding(
+            severity=self.severity,
+            reason=self.reason,
+            message=printable(self.message),
+            object=printable_ref(self.object),
+            evidence=tuple(printable(each) for each in list(dict.fromkeys(self.evidence))[:_EVIDENCE_MAX] if each),
+            logs=tuple(map(printable, self.logs)),
+            hint=printable(self.hint),
+            affected=tuple(map(printable_ref, affected[:_AFFECTED_MAX])),
+            affected_counts=Counter(each.kind for each in affected),
+        )
+
+
+class Verdict(NamedTuple):
+    """summary: the object's state in a few words. conclusive: if there is no cause, the object is healthy."""
+
+    summary: str
+    causes: Sequence[Cause] = ()
+    conclusive: bool = True
+
+
+Check = Callable[["Inquiry", Object], Awaitable[Verdict]]
+
+
+class Inquiry:
+    """now: seconds since 1970. examine: the check for any kind.
+
+    checked: the kind of each examined object, by uid. judged: the uids of owners whose check has decided which of their
+    Jobs and pods matter.
+    """
+
+    def __init__(self, reader: Reader, now: float, examine: Check) -> None:
+        self.reader = reader
+        self.now = now
+        self.checked: dict[str, str] = {}
+        self.judged: set[str] = set()
+        self._examine = examine
+        self._verdicts: dict[str, Verdict] = {}
+        self._causes: dict[Hashable, Cause] = {}
+        self._by_object: dict[tuple[str, ObjectRef], list[Cause]] = {}
+
+    async def check(self, item: Object) -> Verdict:
+        """Examine an object, once."""
+        uid = uid_of(item)
+        if uid not in self._verdicts:
+            self._verdicts[uid] = Verdict("")  # references can form a cycle, as when a webhook blocks its own pods
+            verdict = await self._examine(self, item)
+            verdict = self._verdicts[uid] = verdict._replace(causes=list(dict.fromkeys(verdict.causes)))
+            for cause in verdict.causes:
+                cause.affected.append(ref_of(item))
+            if verdict.conclusive or verdict.causes:
+                self.checked[uid] = item["kind"]
+        return self._verdicts[uid]
+
+    async def causes_of(self, items: Iterable[Object]) -> list[Cause]:
+        return list(dict.fromkeys([cause for item in items for cause in (await self.check(item)).causes]))
+
+    async def causes_of_pods(self, pods: Iterable[Pod]) -> list[Cause]:
+        causes: dict[Cause, None] = {}
+        for pod in pods:
+            self.checked[pod.uid] = "Pod"
+            if pod.encoded:
+                verdict = self._verdicts.get(pod.uid) or await self.check(json_loads(pod.encoded))
+                causes.update(dict.fromkeys(verdict.causes))
+        return list(causes)
+
+    def cause(
+        self,
+        severity: Severity,
+        reason: str,
+        message: str,
+        where: ObjectRef,
+        *evidence: str,
+        hint: str = "",
+        identity: Hashable = None,
+    ) -> Cause:
+        """A new cause, or the same one again. Two are the same if they have the same message and the same object or,
+        if given, the same identity in one namespace. The evidence is that of the first."""
+        key = (severity, reason, message, where if identity is None else (where.namespace, identity))
+        if (known := self._causes.get(key)) is not None:
+            known.is_new = False
+            return known
+        created = self._causes[key] = Cause(severity, reason, message, where, hint, list(evidence))
+        self._by_object.setdefault((reason, where), []).append(created)
+        return created
+
+    def known(self, reason: str, where: ObjectRef) -> list[Cause]:
+        """The causes of this kind that were found at an object so far."""
+        return self._by_object.get((reason, where), [])
+
+    def missing(self, resource: Resource, name: str, namespace: str, *evidence: str, hint: str) -> Cause:
+        """An object that another one refers to."""
+        where = ref_to(resource, name, namespace)
+        message = f"{resource.kind} {name} does not exist"
+        return self.cause("error", f"Missing{resource.kind}", message, where, *evidence, hint=hint)
+
+    async def workload_of(self, item: Object) -> ObjectRef:
+        """The object that a user edits to change this one."""
+        namespace, found = namespace_of(item), ref_of(item)
+        for _ in range(2):  # a pod's ReplicaSet or Job, and then its owner
+            if not (owner := controller_of(item)) or owner["kind"] == "Node":
+                break
+            found = ObjectRef(owner["apiVersion"], owner["kind"], namespace, owner["name"])
+            resource = next(
+                (each for each in (REPLICA_SETS, JOBS) if found == ref_to(each, found.name, namespace)), None
+            )
+            parent = resource and await self.reader.get(resource, found.name, namespace, optional=True)
+            if not parent:
+                break
+            item = parent
+        return found
+
+    def seconds_since(self, timestamp: Any) -> float:
+        """0 if there is no such time."""
+        return max(self.now - (seconds_of(timestamp) or self.now), 0)
+
+    def age(self, timestamp: Any) -> str:
+        return duration(self.seconds_since(timestamp))
+
+    def ago(self, seconds: float) -> str:
+        """seconds: since 1970."""
+        return f"{duration(max(self.now - seconds, 0))} ago"
+
+    def waiting(self, since: Any, patience: float, then: Severity = "unknown") -> Severity:
+        """The severity of something that takes time."""
+        return "progressing" if self.seconds_since(since) < patience else then
+
+
+def has_error(causes: Iterable[Cause]) -> bool:
+    return any(cause.severity == "error" for cause in causes)
+
+
+def only_warnings(causes: Iterable[Cause]) -> bool:
+    """Whether these leave it unexplained that something does not work."""
+    return all(cause.severity == "warning" for cause in causes)
+
+
+def printable_ref(ref: ObjectRef) -> ObjectRef:
+    return ObjectRef(*map(printable, ref))

@@ -1,0 +1,113 @@
+"""Jobs and CronJobs. Failures that a later attempt or run has made up for are history."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict, only_warnings
+from knarr.diagnosis.objects import (
+    JOBS,
+    at,
+    condition,
+    explanation,
+    name_of,
+    namespace_of,
+    ref_of,
+    seconds_of,
+    title,
+    uid_of,
+)
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.rejections import creation_causes
+from knarr.diagnosis.wording import counted
+from knarr.diagnosis.workloads import controller_uid, pods_of
+
+_SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
+
+
+def _failure(job: Object) -> Object:
+    return condition(job, "Failed", "True") or condition(job, "FailureTarget", "True")
+
+
+async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
+    status, where = job.get("status") or {}, ref_of(job)
+    inquiry.judged.add(uid_of(job))
+    if condition(job, "Complete", "True") or condition(job, "SuccessCriteriaMet", "True"):
+        return Verdict("it has completed")
+    if job["spec"].get("suspend") and not _failure(job):
+        return Verdict("it is suspended", conclusive=False)
+    pods = await pods_of(inquiry, job, {uid_of(job)})
+    failed = [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]
+    if _failure(job):
+        return Verdict("it has failed", await _failed(inquiry, job, failed))
+    active = [pod for pod in pods or () if not pod.ended]
+    causes = await inquiry.causes_of_pods(active)
+    if not active:
+        causes += await creation_causes(inquiry, job) or await inquiry.causes_of_pods(failed)
+    elif status.get("failed"):
+        text = f"{title(job)} has had {counted(status['failed'], 'failed pod')}"
+        hint = f"knarr why pod/{failed[-1].name} -n {where.namespace}" if failed else ""
+        causes.append(inquiry.cause("warning", "FailedPods", text, where, hint=hint))
+    if pods is not None and not active and only_warnings(causes):
+        severity = inquiry.waiting(status.get("startTime") or job["metadata"]["creationTimestamp"], START_SECONDS)
+        causes.append(
+            inquiry.cause(severity, "Incomplete", f"{title(job)} has not finished, and has no active pod", where)
+        )
+    counts = (f"{status.get(field, 0)} {field}" for field in ("active", "succeeded", "failed"))
+    return Verdict(f"it has not finished (pods: {', '.join(counts)})", causes)
+
+
+async def _failed(inquiry: Inquiry, job: Object, pods: list[Pod]) -> list[Cause]:
+    failure = _failure(job)
+    final = f"{title(job)} failed {inquiry.age(failure.get('lastTransitionTime'))} ago, and is not retried"
+    if failure.get("reason") != "DeadlineExceeded" and (causes := await inquiry.causes_of_pods(pods)):
+        causes[0].evidence.append(f"{final}: {explanation(failure)}")
+        return causes
+    hint = "fix the cause, and create the Job again"
+    if failure.get("reason") == "DeadlineExceeded":
+        hint = f"make it faster, or raise activeDeadlineSeconds from {job['spec'].get('activeDeadlineSeconds')}"
+    cause = inquiry.cause(
+        "error", "JobFailed", f"{title(job)} has failed", ref_of(job), final, explanation(failure), hint=hint
+    )
+    started = at(job, "status", "startTime")  # an earlier Job may have had the same name
+    cause.logs = await inquiry.reader.stored_log(
+        namespace_of(job), workload=f"Job/{name_of(job)}", since=seconds_of(started)
+    )
+    if not cause.logs and at(job, "spec", "template", "spec", "restartPolicy") == "OnFailure":
+        cause.hint = "its pods are deleted when it fails: to keep their logs, run it with restartPolicy: Never"
+    return [cause]
+
+
+async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
+    status, where = item.get("status") or {}, ref_of(item)
+    jobs = await inquiry.reader.grouped(JOBS, namespace_of(item), controller_uid, uid_of(item))
+    inquiry.judged.add(uid_of(item))
+    jobs = sorted(jobs or (), key=lambda job: job["metadata"]["creationTimestamp"])
+    finished = [job for job in jobs if condition(job, "Complete", "True") or _failure(job)]
+    active = [job for job in jobs if job not in finished]
+    scheduled, succeeded = (seconds_of(status.get(field)) for field in ("lastScheduleTime", "lastSuccessfulTime"))
+    latest = [job for job in finished[-1:] if seconds_of(job["metadata"]["creationTimestamp"]) >= succeeded]
+    causes = await inquiry.causes_of([*latest, *active])
+    if item["spec"].get("suspend"):
+        return Verdict("it is suspended", causes, conclusive=False)
+    causes += await creation_causes(inquiry, item)
+    for event in await inquiry.reader.events(item):
+        if event.time <= scheduled:
+            break
+        if event.reason in _SCHEDULE_WARNINGS or (event.reason == "JobAlreadyActive" and active):
+            hint = "let its active Job finish" if active else "check its schedule and startingDeadlineSeconds"
+            evidence = f"{inquiry.ago(event.time)}: {event.message}"
+            causes.append(
+                inquiry.cause("warning", "RunSkipped", f"{title(item)} skipped a run", where, evidence, hint=hint)
+            )
+            break
+    if latest and _failure(latest[0]):
+        return Verdict("its last finished run failed", causes)
+    if active:
+        return Verdict(f"it has {counted(len(active), 'active Job')}", causes)
+    if latest or (succeeded and succeeded >= scheduled):
+        return Verdict(f"its last run succeeded{f' {inquiry.ago(succeeded)}' if succeeded else ''}", causes)
+    if scheduled:
+        return Verdict(f"the result of the run that was due {inquiry.ago(scheduled)} is not recorded", causes, False)
+    return Verdict("it has not run yet", causes, conclusive=False)

@@ -1,0 +1,150 @@
+"""Nodes, and the disruption budgets that keep them from being drained.
+
+Source: kube-apiserver `pkg/registry/core/pod/storage/eviction.go`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.client.workloads import NODES
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import (
+    BUDGETS,
+    at,
+    condition,
+    conditions_of,
+    explanation,
+    name_of,
+    namespace_of,
+    ref_of,
+    title,
+)
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.wording import counted, listed
+from knarr.pods import selects
+
+_PROBLEMS: Final = {
+    "MemoryPressure": ("is low on memory", "it evicts pods until memory is free: set requests and limits"),
+    "DiskPressure": ("is low on disk space or inodes", "free space on it; until then it evicts pods"),
+    "PIDPressure": ("is low on process ids", "find the pod that starts so many processes"),
+    "NetworkUnavailable": ("has no pod network", "check its network plugin"),
+}
+
+
+def not_ready(inquiry: Inquiry, node: Object) -> list[Cause]:
+    """Empty if it is ready."""
+    ready, name = condition(node, "Ready"), name_of(node)
+    if ready.get("status") == "True":
+        return []
+    if ready.get("status") == "False":
+        text, hint = f"node {name} is not ready", "correct what it reports"
+    else:
+        text = f"node {name} does not report its status"
+        hint = "check that the machine and its agent or kubelet run, and reach the API server"
+        hint += f"; if it is gone for good: knarr delete node {name}"
+    evidence = f"Ready has been {ready['status']} for {inquiry.age(ready.get('lastTransitionTime'))}" if ready else ""
+    return [inquiry.cause("error", "NodeNotReady", text, ref_of(node), evidence, explanation(ready), hint=hint)]
+
+
+async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
+    name, where = name_of(node), ref_of(node)
+    causes = not_ready(inquiry, node)
+    summary = "it is not ready" if causes else "it is ready"
+    for each in conditions_of(node):
+        if each["type"] in _PROBLEMS and each["status"] == "True":
+            text, hint = _PROBLEMS[each["type"]]
+            causes.append(
+                inquiry.cause("error", each["type"], f"node {name} {text}", where, explanation(each), hint=hint)
+            )
+    if not at(node, "spec", "unschedulable"):
+        return Verdict(summary, causes)
+    blockers = [await _drain_blocked(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]
+    if not (found := [cause for each in blockers for cause in each]):
+        text, hint = f"node {name} is cordoned, so it gets no new pods", f"when it should: knarr uncordon {name}"
+        found = [inquiry.cause("warning", "Cordoned", text, where, hint=hint)]
+    return Verdict(f"{summary}, and cordoned", causes + found)
+
+
+async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause]:
+    """Why a pod of a cordoned node cannot be evicted; empty if it can."""
+    if not pod.drained or pod.deleted or pod.ended or pod.phase == "Pending":
+        return []
+    budgets = await inquiry.reader.objects(BUDGETS, pod.namespace) or ()
+    own = [each for each in budgets if selects(at(each, "spec", "selector"), pod.labels)]
+    if not own:
+        return []
+    text, where = f"node {name_of(node)} is cordoned, but cannot be drained", ref_of(own[0])
+    if len(own) > 1:
+        evidence = (
+            f"pod {pod.name} has several PodDisruptionBudgets, so no eviction is allowed: {listed(map(name_of, own))}"
+        )
+        return [inquiry.cause("error", "DrainBlocked", text, where, evidence, hint="let only one of them select it")]
+    status = own[0].get("status") or {}
+    healthy, desired = status.get("currentHealthy", 0), status.get("desiredHealthy", 0)
+    may_lose_unready = at(own[0], "spec", "unhealthyPodEvictionPolicy") == "AlwaysAllow" or healthy >= desired > 0
+    if status.get("disruptionsAllowed") or (not pod.ready and may_lose_unready):
+        return []
+    evidence = f"{title(own[0])} does not allow the eviction of pod {pod.name}"
+    cause = inquiry.cause("error", "DrainBlocked", text, where, evidence, _need(own[0]), hint=_hint(own[0]))
+    if cause.is_new:
+        cause.related = await _unready_causes(inquiry, await _pods_of(inquiry, own[0]) or [])
+    return [cause, *cause.related]
+
+
+async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
+    status, where = budget.get("status") or {}, ref_of(budget)
+    allowed = condition(budget, "DisruptionAllowed")
+    if allowed.get("reason") == "SyncFailed":
+        text, hint = (
+            f"{title(budget)} cannot be computed, so it allows no eviction",
+            "correct what its controller reports",
+        )
+        return Verdict(
+            "it is broken", [inquiry.cause("error", "BudgetBroken", text, where, explanation(allowed), hint=hint)]
+        )
+    if not status.get("observedGeneration"):
+        severity = inquiry.waiting(budget["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        text = f"no controller has processed {title(budget)}"
+        return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
+    if status.get("disruptionsAllowed"):
+        return Verdict(f"it allows {counted(status['disruptionsAllowed'], 'eviction')}")
+    pods = await _pods_of(inquiry, budget)
+    if pods == []:
+        text, hint = f"{title(budget)} selects no pod", "correct its selector, or delete it"
+        return Verdict("it protects nothing", [inquiry.cause("warning", "SelectorMismatch", text, where, hint=hint)])
+    causes: list[Cause] = []
+    for pod in pods or ():
+        node = await inquiry.reader.get(NODES, pod.node) if pod.node else None
+        if node and at(node, "spec", "unschedulable"):
+            causes += await _drain_blocked(inquiry, node, pod)
+    if not causes:
+        text = f"{title(budget)} allows no eviction, so it would block a drain"
+        causes = [inquiry.cause("warning", "NoDisruptionAllowed", text, where, _need(budget), hint=_hint(budget))]
+    return Verdict("it allows no eviction", causes + await _unready_causes(inquiry, pods or []))
+
+
+async def _pods_of(inquiry: Inquiry, budget: Object) -> list[Pod] | None:
+    selector = at(budget, "spec", "selector")
+    return [] if selector is None else await inquiry.reader.pods(namespace_of(budget), selector)
+
+
+async def _unready_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Cause]:
+    return await inquiry.causes_of_pods(pod for pod in pods if not pod.ready and not pod.ended)
+
+
+def _need(budget: Object) -> str:
+    status = budget.get("status") or {}
+    rule = next((f" ({field}: {value})" for field, value in budget["spec"].items() if field.endswith("vailable")), "")
+    needed = counted(status.get("desiredHealthy", 0), "ready pod")
+    return f"it needs {needed}{rule}, and has {status.get('currentHealthy', 0)}"
+
+
+def _hint(budget: Object) -> str:
+    status = budget.get("status") or {}
+    if status.get("expectedPods", 0) > status.get("desiredHealthy", 0):
+        return "get its other pods ready, or relax the budget"
+    if "maxUnavailable" in budget["spec"]:
+        return "raise maxUnavailable"
+    return "lower minAvailable" + ("" if str(budget["spec"].get("minAvailable")).endswith("%") else ", or add replicas")

@@ -1,0 +1,109 @@
+"""The resources that the checks read, and the fields that most objects have."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any, Final
+
+from knarr.client.protocol import Object, Resource
+from knarr.diagnosis.report import ObjectRef
+
+SECRETS: Final = Resource("", "v1", "secrets", "Secret")
+CONFIG_MAPS: Final = Resource("", "v1", "configmaps", "ConfigMap")
+EVENTS: Final = Resource("", "v1", "events", "Event")
+SERVICES: Final = Resource("", "v1", "services", "Service")
+SERVICE_ACCOUNTS: Final = Resource("", "v1", "serviceaccounts", "ServiceAccount")
+QUOTAS: Final = Resource("", "v1", "resourcequotas", "ResourceQuota")
+CLAIMS: Final = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
+VOLUMES: Final = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
+REPLICATION_CONTROLLERS: Final = Resource("", "v1", "replicationcontrollers", "ReplicationController")
+DEPLOYMENTS: Final = Resource("apps", "v1", "deployments", "Deployment")
+REPLICA_SETS: Final = Resource("apps", "v1", "replicasets", "ReplicaSet")
+STATEFUL_SETS: Final = Resource("apps", "v1", "statefulsets", "StatefulSet")
+DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
+JOBS: Final = Resource("batch", "v1", "jobs", "Job")
+CRON_JOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")
+AUTOSCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler")
+BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget")
+SLICES: Final = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+INGRESSES: Final = Resource("networking.k8s.io", "v1", "ingresses", "Ingress")
+INGRESS_CLASSES: Final = Resource("networking.k8s.io", "v1", "ingressclasses", "IngressClass", namespaced=False)
+STORAGE_CLASSES: Final = Resource("storage.k8s.io", "v1", "storageclasses", "StorageClass", namespaced=False)
+API_SERVICES: Final = Resource("apiregistration.k8s.io", "v1", "apiservices", "APIService", namespaced=False)
+WEBHOOK_CONFIGURATIONS: Final = tuple(
+    Resource("admissionregistration.k8s.io", "v1", f"{kind.lower()}s", kind, namespaced=False)
+    for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
+)
+
+
+def at(item: Any, *path: str) -> Any:
+    """The value of a nested field, or None. Custom resources can have any shape."""
+    for field in path:
+        if not isinstance(item, Mapping):
+            return None
+        item = item.get(field)
+    return item
+
+
+def name_of(item: Object) -> str:
+    return str(item["metadata"]["name"])
+
+
+def namespace_of(item: Object) -> str:
+    return str(item["metadata"].get("namespace") or "")
+
+
+def uid_of(item: Object) -> str:
+    """Objects of aggregated APIs may have none."""
+    return str(item["metadata"].get("uid") or ref_of(item))
+
+
+def ref_of(item: Object) -> ObjectRef:
+    return ObjectRef(item["apiVersion"], item["kind"], namespace_of(item), name_of(item))
+
+
+def ref_to(resource: Resource, name: str, namespace: str = "") -> ObjectRef:
+    return ObjectRef(resource.api_version, resource.kind, namespace if resource.namespaced else "", name)
+
+
+def title(item: Object) -> str:
+    """`Deployment web`"""
+    return f"{item['kind']} {name_of(item)}"
+
+
+def controller_of(item: Object) -> Object:
+    """The ownerReference of its controller; empty if it has none."""
+    return next((each for each in item["metadata"].get("ownerReferences") or () if each.get("controller")), {})
+
+
+def conditions_of(item: Object) -> list[Object]:
+    found = at(item, "status", "conditions")
+    if not isinstance(found, list):
+        return []
+    return [each for each in found if isinstance(at(each, "type"), str) and "status" in each]
+
+
+def condition(item: Object, type_: str, status: str = "") -> Object:
+    """The condition of this type; empty if there is none, or if it has another status than the given one."""
+    found = next((each for each in conditions_of(item) if each["type"] == type_), {})
+    return found if not status or found.get("status") == status else {}
+
+
+def explanation(entry: Object) -> str:
+    """`Reason: message`, of a condition or a container's state."""
+    return ": ".join(str(entry[field]) for field in ("reason", "message") if entry.get(field))
+
+
+def seconds_of(timestamp: Any) -> float:
+    """Since 1970; 0 for anything that is not a time."""
+    try:
+        return datetime.fromisoformat(timestamp).timestamp()
+    except (TypeError, ValueError):
+        return 0.0
+
+
+def is_outdated(item: Object, entry: Object | None = None) -> bool:
+    """Whether the status, or this condition of it, was written for an earlier spec."""
+    observed = at(entry, "observedGeneration") or at(item, "status", "observedGeneration")
+    return isinstance(observed, int) and observed < (item["metadata"].get("generation") or 0)

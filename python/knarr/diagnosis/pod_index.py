@@ -1,0 +1,138 @@
+"""What is remembered of each listed pod: little enough for a cluster with 100,000 of them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, Final, TypeVar
+
+from knarr.client.protocol import Object
+from knarr.client.workloads import container_ports
+from knarr.codec import json_dumps
+from knarr.diagnosis.objects import at, condition, controller_of, seconds_of
+from knarr.pods import pod_total, selects
+
+T = TypeVar("T", bound=Hashable)
+
+#: A node forgets a container's failures after it has run for so long.
+RECENT_SECONDS: Final = 600
+_MIRROR: Final = "kubernetes.io/config.mirror"
+
+
+@dataclass(frozen=True, slots=True)
+class Pod:
+    """owner: the uid of its controller. drained: whether a drain evicts it. ports: (name, number, protocol).
+    requests: as from `pod_total`. encoded: the whole object as JSON, if it shows any sign of trouble."""
+
+    namespace: str
+    name: str
+    uid: str
+    labels: dict[str, str]
+    owner: str
+    node: str
+    phase: str
+    ready: bool
+    deleted: bool
+    drained: bool
+    ports: tuple[tuple[str, int, str], ...]
+    claims: tuple[str, ...]
+    requests: tuple[tuple[str, int], ...]
+    encoded: bytes
+
+    @property
+    def ended(self) -> bool:
+        return self.phase in ("Succeeded", "Failed")
+
+
+class PodIndex:
+    """The pods of one list. Equal values are stored once."""
+
+    def __init__(self, now: float) -> None:
+        self.pods: list[Pod] = []
+        self._now = now
+        self._values: dict[Any, Any] = {}
+        self._labels: dict[tuple[tuple[str, str], ...], dict[str, str]] = {}
+
+    def add(self, item: Object) -> None:
+        metadata, spec, owner = item["metadata"], item["spec"], controller_of(item)
+        labels = metadata.get("labels") or {}
+        ready = bool(condition(item, "Ready", "True"))
+        ports = ((each.get("name", ""), each["containerPort"], each["protocol"]) for each in container_ports(item))
+        pod = Pod(
+            namespace=self._shared(metadata["namespace"]),
+            name=metadata["name"],
+            uid=metadata["uid"],
+            labels=self._labels.setdefault(tuple(labels.items()), labels),
+            owner=self._shared(owner.get("uid", "")),
+            node=self._shared(spec.get("nodeName", "")),
+            phase=self._shared(at(item, "status", "phase") or ""),
+            ready=ready,
+            deleted="deletionTimestamp" in metadata,
+            drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
+            ports=self._shared(tuple(ports)),
+            claims=tuple(claims_of(item)),
+            requests=self._shared(tuple(pod_total(spec, "requests").items())),
+            encoded=json_dumps(item) if self._is_suspect(item, ready) else b"",
+        )
+        self.pods.append(pod)
+
+    def selected(self, namespace: str, selector: Object) -> list[Pod]:
+        """selector: a LabelSelector."""
+        terms = list((selector.get("matchLabels") or {}).items()) or [("", "")]
+        candidates = [self._by_label.get((namespace, key, value), []) for key, value in terms]
+        return [pod for pod in min(candidates, key=len) if selects(selector, pod.labels)]
+
+    @cached_property
+    def by_node(self) -> dict[str, list[Pod]]:
+        return self._grouped("node")
+
+    @cached_property
+    def by_owner(self) -> dict[str, list[Pod]]:
+        return self._grouped("owner")
+
+    def _grouped(self, field: str) -> dict[str, list[Pod]]:
+        groups = defaultdict(list)
+        for pod in self.pods:
+            groups[getattr(pod, field)].append(pod)
+        return dict(groups)
+
+    @cached_property
+    def _by_label(self) -> dict[tuple[str, str, str], list[Pod]]:
+        """By namespace, key and value. An empty key has all pods of the namespace."""
+        groups = defaultdict(list)
+        for pod in self.pods:
+            for key, value in (("", ""), *pod.labels.items()):
+                groups[pod.namespace, key, value].append(pod)
+        return groups
+
+    def _shared(self, value: T) -> T:
+        known: T = self._values.setdefault(value, value)
+        return known
+
+    def _is_suspect(self, item: Object, ready: bool) -> bool:
+        status = item.get("status") or {}
+        if "deletionTimestamp" in item["metadata"]:
+            return True
+        if status.get("phase") == "Succeeded":
+            return False
+        if not ready or condition(item, "PodResizePending", "True"):
+            return True
+        statuses = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
+        return any(has_restarted_recently(each, self._now) for each in statuses)
+
+
+def has_restarted_recently(status: Object, now: float) -> bool:
+    """status: of a container."""
+    if not status.get("restartCount"):
+        return False
+    return now - seconds_of(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS
+
+
+def claims_of(pod: Object) -> Iterator[str]:
+    for volume in pod["spec"].get("volumes") or ():
+        if "persistentVolumeClaim" in volume:
+            yield volume["persistentVolumeClaim"]["claimName"]
+        elif "ephemeral" in volume:
+            yield f"{pod['metadata']['name']}-{volume['name']}"

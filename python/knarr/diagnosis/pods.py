@@ -1,0 +1,162 @@
+"""A pod, in the order of its life: scheduling, its node, volumes and sandbox, containers, readiness, its end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.client.workloads import NODES
+from knarr.diagnosis import references
+from knarr.diagnosis.containers import Container, check_container
+from knarr.diagnosis.deletion import finalizers
+from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
+from knarr.diagnosis.nodes import not_ready
+from knarr.diagnosis.objects import at, condition, controller_of, explanation, name_of, namespace_of
+from knarr.diagnosis.reader import MISSING, Event
+from knarr.diagnosis.scheduling import unscheduled
+from knarr.diagnosis.wording import share
+
+#: The Events of a pod whose containers cannot be created yet: the finding's reason, its message and its hint.
+_SETUP_FAILURES: Final = {
+    "FailedMount": ("MountFailed", "a volume cannot be mounted", "correct the volume, or its driver on that node"),
+    "FailedMapVolume": ("MountFailed", "a volume cannot be mapped", "correct the volume, or its driver on that node"),
+    "FailedAttachVolume": ("AttachFailed", "a volume cannot be attached", "check its driver, and who else uses it"),
+    "FailedCreatePodSandBox": (
+        "SandboxFailed",
+        "the sandbox cannot be created",
+        "check that node's runtime and network",
+    ),
+    "NetworkNotReady": ("SandboxFailed", "the node's network is not ready", "check the network plugin on that node"),
+}
+
+
+async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
+    status = pod.get("status") or {}
+    if "deletionTimestamp" in pod["metadata"]:
+        return Verdict("it is being deleted", await _terminating(inquiry, pod))
+    if status.get("phase") == "Succeeded":
+        return Verdict("it has completed")
+    if status.get("phase") == "Failed":
+        return Verdict("it has failed", await _failed(inquiry, pod))
+    if not pod["spec"].get("nodeName"):
+        return Verdict("it has no node", await unscheduled(inquiry, pod))
+    is_ready = bool(condition(pod, "Ready", "True"))
+    if not is_ready and (causes := await _node_causes(inquiry, pod)):
+        return Verdict("its node does not work", causes)
+    containers = list(_containers(inquiry, pod))
+    causes = [cause for container in containers for cause in await check_container(container)]
+    if not is_ready and only_warnings(causes):
+        causes += await _not_ready(inquiry, pod, containers)
+    if resize := condition(pod, "PodResizePending", "True"):
+        text, hint = "the node cannot resize the pod now", "request less, or free resources on the node"
+        where = await inquiry.workload_of(pod)
+        causes.append(inquiry.cause("warning", "ResizePending", text, where, explanation(resize), hint=hint))
+    if is_ready:
+        return Verdict(f"it is running and ready on node {pod['spec']['nodeName']}", causes)
+    ready = [bool(each.status.get("ready")) for each in containers if not each.is_init]
+    return Verdict(share(sum(ready), len(ready), "container", "ready"), causes)
+
+
+def _containers(inquiry: Inquiry, pod: Object) -> Iterator[Container]:
+    for field in ("initContainer", "container"):
+        statuses = {each["name"]: each for each in at(pod, "status", f"{field}Statuses") or ()}
+        for spec in pod["spec"].get(f"{field}s") or ():
+            is_init = field == "initContainer" and spec.get("restartPolicy") != "Always"
+            yield Container(inquiry, pod, spec, statuses.get(spec["name"], {}), is_init)
+
+
+async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    """The status of a pod on such a node is out of date."""
+    name = pod["spec"]["nodeName"]
+    node = await inquiry.reader.get(NODES, name)
+    if node is MISSING:
+        evidence = f"pod {name_of(pod)} is assigned to it"
+        return [
+            inquiry.missing(NODES, name, "", evidence, hint="correct spec.nodeName, or delete the pod with --force")
+        ]
+    return not_ready(inquiry, node) if node else []
+
+
+async def _not_ready(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
+    """No container explains it."""
+    where, name, ready = await inquiry.workload_of(pod), name_of(pod), condition(pod, "Ready")
+    events = await inquiry.reader.events(pod)
+    if not any("running" in (each.status.get("state") or ()) for each in containers):
+        if causes := await _setup_causes(inquiry, pod, events):
+            return causes
+    elif condition(pod, "ContainersReady", "True"):
+        gates = [each["conditionType"] for each in pod["spec"].get("readinessGates") or ()]
+        if closed := [gate for gate in gates if not condition(pod, gate, "True")]:
+            severity = inquiry.waiting(ready.get("lastTransitionTime"), START_SECONDS, "error")
+            text, hint = f"the readiness gate {closed[0]} is not True", "check the controller that sets this condition"
+            evidence = explanation(condition(pod, closed[0]))
+            return [inquiry.cause(severity, "ReadinessGate", text, where, evidence, hint=hint, identity=closed[0])]
+        if any(each.reason == "NodeNotReady" for each in events[:1]):
+            text, hint = f"node {pod['spec']['nodeName']} was not ready", "check that node, or delete the pod"
+            evidence = f"{inquiry.ago(events[0].time)}, the node controller marked pod {name} as not ready"
+            return [inquiry.cause("error", "NodeNotReady", text, where, evidence, hint=hint, identity=text)]
+    since = ready.get("lastTransitionTime") or pod["metadata"]["creationTimestamp"]
+    evidence = f"pod {name} on node {pod['spec']['nodeName']} has not been ready for {inquiry.age(since)}"
+    latest = f"its last Event, {inquiry.ago(events[0].time)}: {events[0].message}" if events else ""
+    if inquiry.waiting(since, START_SECONDS) == "progressing":
+        return [inquiry.cause("progressing", "Starting", "the pod is not ready yet", where, evidence, latest)]
+    text, hint = "the pod is not ready, and no cause was found", "see the log of the node's agent or kubelet"
+    return [inquiry.cause("unknown", "NotReady", text, where, evidence, latest, hint=hint)]
+
+
+async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> list[Cause]:
+    """An Event about a container shows that earlier failures of the setup are over."""
+    progress = max((each.time for each in events if each.container), default=0)
+    failures = [each for each in events if each.reason in _SETUP_FAILURES and each.time > progress]
+    reports = [each.message for each in failures]
+    if causes := await references.broken(inquiry, pod, references.of_volumes(pod), reports):
+        return causes
+    failure = next((each for each in failures if not references.is_about_a_reference(each.message)), None)
+    if failure is None:
+        return []
+    reason, text, hint = _SETUP_FAILURES[failure.reason]
+    evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}, {inquiry.ago(failure.time)}: {failure.message}"
+    return [inquiry.cause("error", reason, text, await inquiry.workload_of(pod), evidence, hint=hint)]
+
+
+async def _failed(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    status, where = pod["status"], await inquiry.workload_of(pod)
+    stopped = status if status.get("reason") else condition(pod, "DisruptionTarget", "True")
+    evidence = f"pod {name_of(pod)}: {explanation(stopped)}" if stopped else ""
+    match stopped.get("reason"):
+        case "Evicted":
+            hint = "if it exceeded a limit, raise that; if the node ran low, request what the pod really uses"
+            return [inquiry.cause("error", "Evicted", "the node evicted the pod", where, evidence, hint=hint)]
+        case "DeadlineExceeded":
+            text = f"the pod ran longer than its deadline of {pod['spec'].get('activeDeadlineSeconds')}s"
+            return [
+                inquiry.cause("error", "DeadlineExceeded", text, where, evidence, hint="raise activeDeadlineSeconds")
+            ]
+        case None:
+            ended = [each for each in _containers(inquiry, pod) if at(each.status, "state", "terminated", "exitCode")]
+            # sidecars are stopped because another container has ended
+            own = [each for each in ended if each.spec.get("restartPolicy") != "Always"]
+            if causes := [cause for each in own or ended for cause in await check_container(each)]:
+                return causes
+    hint = "" if controller_of(pod) else "a failed pod never runs again: delete it, and create it anew"
+    return [inquiry.cause("error", "PodFailed", "the pod has failed", where, evidence, hint=hint)]
+
+
+async def _terminating(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    """deletionTimestamp is the end of the grace period. The node sets that period to 0 when it has stopped the pod."""
+    metadata, name, where = pod["metadata"], name_of(pod), await inquiry.workload_of(pod)
+    if not metadata.get("deletionGracePeriodSeconds") and metadata.get("finalizers"):
+        return await finalizers(inquiry, pod)
+    if pod["spec"].get("nodeName") and (causes := await _node_causes(inquiry, pod)):
+        causes[0].evidence.append("a deleted pod stays until its node confirms that it has stopped")
+        return causes
+    if inquiry.waiting(metadata["deletionTimestamp"], REACTION_SECONDS) == "progressing":
+        evidence = f"pod {name} has a grace period of {metadata.get('deletionGracePeriodSeconds', 0)}s"
+        return [inquiry.cause("progressing", "Terminating", "the pod is being stopped", where, evidence)]
+    overdue = f"the grace period of pod {name} ended {inquiry.age(metadata['deletionTimestamp'])} ago"
+    failures = (each.message for each in await inquiry.reader.events(pod) if each.reason.startswith("Failed"))
+    hint = f"see that node's log; if you are sure that it has stopped: knarr delete pod {name} -n {namespace_of(pod)}"
+    text = f"node {pod['spec'].get('nodeName')} has not confirmed that the pod has stopped"
+    cause = inquiry.cause("error", "StuckTerminating", text, where, overdue, next(failures, ""), hint=f"{hint} --force")
+    return [cause]

@@ -1,0 +1,344 @@
+"""All requests of a diagnosis. Each is sent once, and one that fails is recorded as something unchecked.
+
+A method returns None for what cannot be read. Checks must not take that for an object that is missing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Hashable
+from contextlib import aclosing
+from typing import Final, NamedTuple
+
+from knarr.client.discovery import Served, discover
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound, Unauthorized
+from knarr.client.http import HttpClient
+from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
+from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import PODS
+from knarr.codec import json_loads
+from knarr.diagnosis.objects import CONFIG_MAPS, EVENTS, SECRETS, at, name_of, namespace_of, seconds_of, uid_of
+from knarr.diagnosis.pod_index import Pod, PodIndex
+from knarr.diagnosis.wording import listed
+from knarr.kits.log_query import LogQuery
+from knarr.values import selector_text
+
+#: What `get` returns for an object that does not exist.
+MISSING: Final[Object] = {}
+
+_PAGE: Final = 500
+_SINGLE_READS_MAX: Final = 20  # of one kind; after that, one list is cheaper
+_LOGS_MAX: Final = 30  # requests in one diagnosis
+_LOG_LINES: Final = 8
+_LOG_BYTES_MAX: Final = 1 << 20
+_LOG_TIMEOUT_SECONDS: Final = 10.0
+_JSON: Final = "application/json"
+_METADATA: Final = "application/json;as=PartialObjectMetadata{};v=v1;g=meta.k8s.io,application/json"
+_LOG_IS_GONE: Final = "unable to retrieve container logs for "  # a kubelet sends this as the log, with status 200
+
+
+class Event(NamedTuple):
+    """time: when it last happened, in seconds since 1970. container: "" if it is about the whole object."""
+
+    time: float
+    warning: bool
+    reason: str
+    message: str
+    container: str
+
+
+class Reader:
+    """scope: the namespace of which everything is examined, "" for the cluster; None if only one object is."""
+
+    def __init__(self, http: HttpClient, now: float, scope: str | None) -> None:
+        self.scope = scope
+        self._http = http
+        self._now = now
+        self._objects: dict[tuple[Resource, str, str, bool], Object | None] = {}
+        self._lists: dict[tuple[Resource, str, str, bool], dict[tuple[str, str], Object] | None] = {}
+        self._groups: dict[Hashable, dict[tuple[str, str], list[Object]]] = {}
+        self._pods: dict[tuple[str, str, str], PodIndex | None] = {}
+        self._events: dict[tuple[str, str], dict[str, list[Event]] | None] = {}
+        self._reads: Counter[Hashable] = Counter()
+        self._served: list[Served] | None = None
+        self._forbidden: defaultdict[tuple[str, str], dict[str, None]] = defaultdict(dict)
+        self._notes: dict[str, None] = {}
+
+    @property
+    def unchecked(self) -> list[str]:
+        """One sentence for each gap."""
+        denied = [
+            f"you may not {verb} {listed(resources, 12)}{where}" for (verb, where), resources in self._forbidden.items()
+        ]
+        return [*denied, *self._notes]
+
+    def note(self, gap: str) -> None:
+        self._notes[gap] = None
+
+    def covers(self, namespace: str) -> bool:
+        """Whether everything in this namespace is examined anyway."""
+        return self.scope in ("", namespace)
+
+    def _area(self, resource: Resource, namespace: str) -> str:
+        return "" if self.scope == "" or not resource.namespaced else namespace
+
+    def _failed(self, error: ApiError, verb: str, resource: str, namespace: str) -> None:
+        if isinstance(error, Unauthorized | ConnectionFailed):
+            raise error
+        where = f" in namespace {namespace}" if namespace else ""
+        if isinstance(error, Forbidden):
+            self._forbidden[verb, where][resource] = None
+        else:
+            self.note(f"cannot {verb} {resource}{where}: {error.message}")
+
+    # ---- objects ----
+
+    async def fetch(self, resource: Resource, name: str, namespace: str, *, metadata: bool = False) -> Object:
+        """Raises ApiError."""
+        accept = _METADATA.format("") if metadata else _JSON
+        body = await self._http.request("GET", resource.path(namespace, name), accept=accept)
+        return _trimmed(resource, json_loads(body))
+
+    async def get(
+        self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
+    ) -> Object | None:
+        """The object, or MISSING. metadata: no more is needed. optional: it is no gap if it cannot be read."""
+        namespace = namespace if resource.namespaced else ""
+        key, area = (resource, namespace, name, metadata), self._area(resource, namespace)
+        if key in self._objects:
+            return self._objects[key]
+        self._reads[resource, area] += 1
+        may_list = metadata or resource not in (SECRETS, CONFIG_MAPS)
+        if may_list and self._reads[resource, area] > _SINGLE_READS_MAX:
+            await self._list(resource, area, "", metadata=metadata)
+        if (known := self._lists.get((resource, area, "", metadata))) is not None:
+            return known.get((namespace, name), MISSING)
+        if self._reads[resource, namespace, Forbidden] > _SINGLE_READS_MAX:
+            return None
+        found: Object | None = None
+        try:
+            found = await self.fetch(resource, name, namespace, metadata=metadata)
+        except NotFound:
+            found = MISSING
+        except ApiError as error:
+            self._reads[resource, namespace, Forbidden] += 1
+            if not optional:
+                self._failed(error, "get", resource.group_resource, namespace)
+        self._objects[key] = found
+        return found
+
+    async def objects(self, resource: Resource, namespace: str = "", *, metadata: bool = False) -> list[Object] | None:
+        """All of a namespace, or with "" all."""
+        area = self._area(resource, namespace)
+        if namespace and resource.namespaced and not area:
+            return await self.grouped(resource, namespace, namespace_of, namespace)
+        found = await self._list(resource, area, "", metadata=metadata)
+        return None if found is None else list(found.values())
+
+    async def grouped(
+        self, resource: Resource, namespace: str, key: Callable[[Object], str], value: str, labels: str = ""
+    ) -> list[Object] | None:
+        """The objects of a namespace whose key has this value. labels: a selector that all of them match."""
+        area, labels = self._area(resource, namespace), "" if self.covers(namespace) else labels
+        found = await self._list(resource, area, labels)
+        if found is None:
+            return None
+        if (groups := self._groups.get((resource, area, labels, key))) is None:
+            groups = self._groups[resource, area, labels, key] = defaultdict(list)
+            for item in found.values():
+                groups[namespace_of(item), key(item)].append(item)
+        return groups.get((namespace, value), [])
+
+    async def _list(
+        self, resource: Resource, area: str, labels: str, *, metadata: bool = False
+    ) -> dict[tuple[str, str], Object] | None:
+        key = (resource, area, labels, metadata)
+        if key not in self._lists:
+            try:
+                items = self._items(resource, area, labels, "", metadata=metadata)
+                self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
+            except ApiError as error:
+                self._lists[key] = None
+                self._failed(error, "list", resource.group_resource, area)
+        return self._lists[key]
+
+    async def _items(
+        self, resource: Resource, area: str, labels: str, fields: str, *, metadata: bool = False
+    ) -> AsyncIterator[Object]:
+        query = {"limit": str(_PAGE), "labelSelector": labels, "fieldSelector": fields}
+        accept = _METADATA.format("List") if metadata else _JSON
+        while True:
+            params = {name: value for name, value in query.items() if value}
+            page = json_loads(await self._http.request("GET", resource.path(area), params=params, accept=accept))
+            for item in page.get("items") or ():
+                yield _trimmed(resource, item)
+            query["continue"] = at(page, "metadata", "continue")
+            if not query["continue"]:
+                return
+
+    async def served(self) -> list[Served]:
+        """The server's kinds, in their preferred versions."""
+        if self._served is None:
+            self._served = []
+            try:
+                found, failures = await discover(self._http)
+            except ApiError as error:
+                self._failed(error, "list", "the kinds of the server", "")
+            else:
+                self._served = [each for each in found if each.preferred]
+                for failure in failures:
+                    self.note(f"the API {failure.partition(': ')[0]} is unavailable")
+        return self._served
+
+    # ---- pods ----
+
+    async def all_pods(self, namespace: str) -> PodIndex | None:
+        """It may have those of other namespaces, too."""
+        return await self._pod_index(self._area(PODS, namespace))
+
+    async def pods(self, namespace: str, selector: Object) -> list[Pod] | None:
+        """selector: a LabelSelector."""
+        labels = "" if self.covers(namespace) else selector_text(selector)
+        index = await self._pod_index(self._area(PODS, namespace), labels)
+        return None if index is None else index.selected(namespace, selector)
+
+    async def pods_on(self, node: str) -> list[Pod] | None:
+        index = await self._pod_index("", "", "" if self.scope == "" else f"spec.nodeName={node}")
+        return None if index is None else index.by_node.get(node, [])
+
+    async def _pod_index(self, area: str, labels: str = "", fields: str = "") -> PodIndex | None:
+        key = (area, labels, fields)
+        if key not in self._pods:
+            index = PodIndex(self._now)
+            try:
+                async for item in self._items(PODS, area, labels, fields):
+                    index.add(item)
+                self._pods[key] = index
+            except ApiError as error:
+                self._pods[key] = None
+                self._failed(error, "list", "pods" if area else "the pods of all namespaces", area)
+        return self._pods[key]
+
+    # ---- Events ----
+
+    async def events(self, item: Object) -> list[Event]:
+        """Those about an object, the latest first."""
+        namespace, kind = namespace_of(item), item["kind"]
+        self._reads[EVENTS, kind] += 1
+        if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
+            found = await self._event_index(namespace, f"involvedObject.uid={uid_of(item)}")
+        else:  # healthy pods have many Events, so only namespaces with an unhealthy one are read
+            area = namespace if kind == "Pod" else self._area(EVENTS, namespace)
+            found = await self._event_index(area, f"involvedObject.kind={kind}")
+        return (found or {}).get(uid_of(item), [])
+
+    async def events_of_deleted_pod(self, namespace: str, name: str) -> list[Event]:
+        found = await self._event_index(namespace, f"involvedObject.kind=Pod,involvedObject.name={name}")
+        return max((found or {}).values(), default=[])
+
+    async def _event_index(self, area: str, fields: str) -> dict[str, list[Event]] | None:
+        if (area, fields) not in self._events:
+            by_uid = defaultdict(list)
+            try:
+                async for item in self._items(EVENTS, area, "", fields):
+                    by_uid[at(item, "involvedObject", "uid")].append((_event(item), _revision(item)))
+            except ApiError as error:
+                self._events[area, fields] = None
+                self._failed(error, "list", "events", area)
+            else:  # times have whole seconds, so the order of the writes decides between equal ones
+                self._events[area, fields] = {
+                    uid: [event for event, _ in sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)]
+                    for uid, found in by_uid.items()
+                }
+        return self._events[area, fields]
+
+    # ---- logs ----
+
+    def _may_read_log(self) -> bool:
+        self._reads["logs"] += 1
+        if self._reads["logs"] > _LOGS_MAX:
+            self.note(f"only the logs of the first {_LOGS_MAX} containers were read")
+        return self._reads["logs"] <= _LOGS_MAX
+
+    async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
+        """The last lines of a container."""
+        if not self._may_read_log():
+            return None
+        namespace, name = namespace_of(pod), name_of(pod)
+        params = {"container": container, "tailLines": str(_LOG_LINES), "limitBytes": str(_LOG_BYTES_MAX)}
+        try:
+            body = await self._http.request(
+                "GET",
+                PODS.path(namespace, name, "log"),
+                params=params | {"previous": str(previous).lower()},
+                accept="*/*",
+                timeout_seconds=_LOG_TIMEOUT_SECONDS,
+            )
+        except Forbidden as error:
+            self._failed(error, "get", "pods/log", namespace)
+            return None
+        except ApiError as error:
+            problem = error.message
+        else:
+            text = body.decode(errors="replace")
+            if not text.startswith(_LOG_IS_GONE):
+                return text.removesuffix("\n").split("\n") if text else []
+            problem = text
+        if stored := await self.stored_log(namespace, pod=name, container=container):
+            return stored
+        self.note(f"cannot read the log of container {container} of pod {name}: {problem}")
+        return None
+
+    async def stored_log(
+        self, namespace: str, *, pod: str = "", container: str = "", workload: str = "", since: float = 0
+    ) -> list[str]:
+        """The last lines from knarr's log store, which outlive a pod. Other clusters have none."""
+        query = LogQuery(
+            namespace=namespace,
+            pod=pod,
+            container=container,
+            workload=workload,
+            since=int(since * 1e9) or None,
+            tail=_LOG_LINES,
+        )
+        lines: list[LogLine] = []
+        try:
+            if self._may_read_log():
+                async with aclosing(search(self._http, query)) as results:
+                    async for result in results:
+                        lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
+        except (ApiError, InputError, PartialResult):
+            pass
+        runs = [(line.uid, line.container, line.attempt) for line in lines]
+        return [line.message for line, run in zip(lines, runs, strict=True) if run == runs[-1]]
+
+
+def _trimmed(resource: Resource, item: Object) -> Object:
+    """Without what is large and never read. Of Secrets and ConfigMaps, only the names of the keys are kept."""
+    item["apiVersion"], item["kind"] = resource.api_version, resource.kind
+    metadata = item["metadata"]
+    metadata.pop("managedFields", None)
+    (metadata.get("annotations") or {}).pop("kubectl.kubernetes.io/last-applied-configuration", None)
+    match resource.group_resource:
+        case "secrets" | "configmaps":
+            item["keys"] = sorted({*(item.pop("data", None) or ()), *(item.pop("binaryData", None) or ())})
+        case "nodes":
+            (item.get("status") or {}).pop("images", None)
+        case "replicasets.apps" | "deployments.apps" | "statefulsets.apps" | "daemonsets.apps" | "jobs.batch":
+            for field in ("containers", "initContainers", "volumes", "affinity"):
+                (at(item, "spec", "template", "spec") or {}).pop(field, None)
+        case "endpointslices.discovery.k8s.io":
+            item["ready"] = sum(at(each, "conditions", "ready") is not False for each in item.pop("endpoints", 0) or ())
+    return item
+
+
+def _event(item: Object) -> Event:
+    time = at(item, "series", "lastObservedTime") or item.get("lastTimestamp") or item.get("eventTime")
+    container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
+    message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
+    return Event(seconds_of(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
+
+
+def _revision(item: Object) -> int:
+    text = item["metadata"].get("resourceVersion") or ""
+    return int(text) if text.isdecimal() else 0

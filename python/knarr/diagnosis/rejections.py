@@ -1,0 +1,110 @@
+"""Why the API server rejects the pods that a controller creates.
+
+Source: kube-apiserver's admission plugins `resourcequota`, `serviceaccount`, `webhook`, and pod-security-admission.
+"""
+
+from __future__ import annotations
+
+import re
+
+from knarr.client.protocol import Object
+from knarr.codec import Quantity, QuantityError
+from knarr.diagnosis.extensions import failing_webhook
+from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import QUOTAS, SERVICE_ACCOUNTS, at, condition, namespace_of, ref_of, ref_to, title
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.wording import listed
+
+
+async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
+    """For an owner that lacks pods or Jobs. A ReplicaSet's condition keeps the first error, so Events come first."""
+    events = (
+        each for each in await inquiry.reader.events(owner) if each.reason in ("FailedCreate", "SuccessfulCreate")
+    )
+    latest, failure = next(events, None), condition(owner, "ReplicaFailure", "True")
+    if latest is not None and latest.warning:
+        return await _rejected(inquiry, owner, latest.message)
+    if failure.get("reason") == "FailedCreate":
+        return await _rejected(inquiry, owner, failure.get("message") or "")
+    return []
+
+
+async def _rejected(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
+    namespace, where = namespace_of(owner), await inquiry.workload_of(owner)
+    what = "Jobs" if owner["kind"] == "CronJob" else "claims" if error.startswith("create Claim") else "pods"
+    error = re.sub(r'^(Error creating( job)?: |create .*? failed error: )?([\w.]+ "[^"]*" is forbidden: )?', "", error)
+    lacks = f"{where.kind} {where.name} cannot create {what}"
+    if match := re.match(r"exceeded quota: (\S+), requested: (\S+), used: (\S+), limited: (\S+)", error):
+        if cause := await _quota_exceeded(inquiry, namespace, lacks, *match.groups()):
+            return [cause]
+    elif match := re.match(r"error looking up service account \S+/(\S+): .*not found", error):
+        account = await inquiry.reader.get(SERVICE_ACCOUNTS, match[1], namespace)
+        if account is None or account is MISSING:
+            hint = f"knarr create serviceaccount {match[1]} -n {namespace}, or correct serviceAccountName"
+            return [inquiry.missing(SERVICE_ACCOUNTS, match[1], namespace, f"{lacks}: {error}", hint=hint)]
+    elif match := re.match(r"failed quota: (\S+): (must specify .*)", error):
+        text = f"ResourceQuota {match[1]} requires requests or limits that the pod lacks"
+        hint = "set them in each container, or give the namespace a LimitRange with defaults"
+        quota = ref_to(QUOTAS, match[1], namespace)
+        return [inquiry.cause("error", "QuotaNeedsResources", text, quota, f"{lacks}: {match[2]}", hint=hint)]
+    elif match := re.match(r'violates PodSecurity "([^"]+)": (.*)', error, re.S):
+        text = f"{lacks}: they violate the Pod Security level {match[1]}"
+        hint = "change the pod as listed, or the namespace's label pod-security.kubernetes.io/enforce"
+        return [inquiry.cause("error", "PodSecurity", text, where, *re.split(r"(?<=\)), (?=\w)", match[2]), hint=hint)]
+    elif match := re.search(r'failed calling webhook "([^"]+)": (.*)', error, re.S):
+        if causes := await failing_webhook(inquiry, match[1], where, f"{lacks}: {match[2]}"):
+            return causes
+    else:
+        hint = "change the template so that it is accepted, or the rule that rejects it"
+        return [inquiry.cause("error", "Rejected", lacks, where, f"the API server last responded: {error}", hint=hint)]
+    text, hint = (
+        f"{where.kind} {where.name} waits to create {what} again",
+        "its controller retries, with growing delays",
+    )
+    return [inquiry.cause("progressing", "Retrying", text, where, f"this is no longer so: {error}", hint=hint)]
+
+
+async def _quota_exceeded(
+    inquiry: Inquiry, namespace: str, lacks: str, name: str, requested: str, used: str, limited: str
+) -> Cause | None:
+    """None if the request fits by now. The last three are from the error: `cpu=1,memory=1Gi`."""
+    quota = await inquiry.reader.get(QUOTAS, name, namespace)
+    if quota is None:
+        usage, hard = _amounts(used), _amounts(limited)
+    else:
+        usage, hard = at(quota, "status", "used") or {}, at(quota, "status", "hard") or {}
+    evidence = []
+    for resource, value in _amounts(requested).items():
+        try:
+            excess = Quantity(value) + usage.get(resource, 0) - hard[resource]
+        except (KeyError, QuantityError):
+            continue
+        if excess > 0:
+            state = f"{usage.get(resource, 0)} of {hard[resource]} used"
+            evidence.append(f"{lacks}: one more needs {resource}={value}, with {state}: {excess} too much")
+    if not evidence:
+        return None
+    text, hint = f"ResourceQuota {name} is exceeded", "raise the quota, request less, or remove something else"
+    cause = inquiry.cause("error", "QuotaExceeded", text, ref_to(QUOTAS, name, namespace), hint=hint)
+    cause.evidence += evidence
+    return cause
+
+
+def _amounts(text: str) -> dict[str, str]:
+    return {name: value for name, _, value in (each.partition("=") for each in text.split(","))}
+
+
+async def check_quota(inquiry: Inquiry, quota: Object) -> Verdict:
+    """A limit of 0 forbids something on purpose."""
+    used, hard = at(quota, "status", "used"), at(quota, "status", "hard")
+    if not used or not hard:
+        return Verdict("its usage is not computed", conclusive=False)
+    full = [f"{name}: {used[name]} of {most}" for name, most in hard.items() if 0 < Quantity(most) <= used.get(name, 0)]
+    if not full:
+        return Verdict("it is not used up")
+    if known := inquiry.known("QuotaExceeded", ref_of(quota)):
+        return Verdict("it is used up", known)
+    text, hint = f"{title(quota)} is used up", "raise it before you add more"
+    return Verdict(
+        "it is used up", [inquiry.cause("warning", "QuotaFull", text, ref_of(quota), listed(full), hint=hint)]
+    )

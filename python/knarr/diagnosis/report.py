@@ -1,0 +1,142 @@
+"""The result of a diagnosis, as values, as JSON and as text."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Literal, NamedTuple
+
+from knarr.diagnosis.wording import counted, listed
+
+Severity = Literal["error", "unknown", "progressing", "warning"]
+Status = Literal["healthy", "unhealthy", "progressing", "unknown"]
+
+_PRINTED_FINDINGS_MAX: Final = 25
+_NAMED_MAX: Final = 3  # affected objects of one kind
+
+
+class ObjectRef(NamedTuple):
+    """An object, which need not exist. namespace: "" for a cluster-scoped kind."""
+
+    api_version: str
+    kind: str
+    namespace: str
+    name: str
+
+    def to_dict(self) -> dict[str, str]:
+        return {"apiVersion": self.api_version, "kind": self.kind, "namespace": self.namespace, "name": self.name}
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Finding:
+    """One cause, however many objects it affects.
+
+    severity: `warning` means that it works now, but is at risk; `progressing` that no fault shows yet; `unknown` that
+    something may be wrong, and the API does not tell. reason: a code for programs. object: where the cause is. logs:
+    a container's last lines. affected: the first 20, owners before their pods; affected_counts: all, by kind.
+    """
+
+    severity: Severity
+    reason: str
+    message: str
+    object: ObjectRef
+    evidence: tuple[str, ...]
+    logs: tuple[str, ...]
+    hint: str
+    affected: tuple[ObjectRef, ...]
+    affected_counts: Mapping[str, int]
+
+    def to_dict(self) -> dict[str, Any]:
+        return {
+            "severity": self.severity,
+            "reason": self.reason,
+            "message": self.message,
+            "object": self.object.to_dict(),
+            "evidence": list(self.evidence),
+            "logs": list(self.logs),
+            "hint": self.hint,
+            "affected": [each.to_dict() for each in self.affected],
+            "affectedCounts": dict(self.affected_counts),
+        }
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Diagnosis:
+    """What is wrong, the worst first. `str()` gives the text of `knarr why`. No text has control characters.
+
+    subject: None for a namespace or, with namespace "", the cluster. checked: the number of examined objects, by
+    kind. unchecked: what could not be read; with any of that, the status is not `healthy`.
+    """
+
+    subject: ObjectRef | None
+    namespace: str
+    status: Status
+    summary: str
+    findings: tuple[Finding, ...]
+    checked: Mapping[str, int]
+    unchecked: tuple[str, ...]
+
+    def to_dict(self) -> dict[str, Any]:
+        """As `knarr why -o json` prints it."""
+        return {
+            "subject": self.subject.to_dict() if self.subject else None,
+            "namespace": self.namespace,
+            "status": self.status,
+            "summary": self.summary,
+            "findings": [each.to_dict() for each in self.findings],
+            "checked": dict(self.checked),
+            "unchecked": list(self.unchecked),
+        }
+
+    def __str__(self) -> str:
+        blocks = [self._headline()]
+        blocks += ["\n".join(self._lines(each)) for each in self.findings[:_PRINTED_FINDINGS_MAX]]
+        if (more := len(self.findings) - _PRINTED_FINDINGS_MAX) > 0:
+            blocks.append(f"and {more:,} more, which -o json shows")
+        footer = [f"not checked: {each}" for each in self.unchecked]
+        if self.subject is None and self.checked:
+            footer.insert(0, "checked: " + ", ".join(counted(count, kind) for kind, count in self.checked.items()))
+        return "\n\n".join([*blocks, "\n".join(footer)] if footer else blocks)
+
+    def _headline(self) -> str:
+        if self.subject is None:
+            return f"{f'Namespace {self.namespace}' if self.namespace else 'The cluster'}: {self.summary}"
+        if self.status == "unknown":
+            return f"The health of {self.subject} is unknown: {self.summary}"
+        if self.status == "healthy" and self.findings:
+            return f"{self.subject} has {counted(len(self.findings), 'warning')}: {self.summary}"
+        return f"{self.subject} is {self.status}: {self.summary}"
+
+    def _lines(self, finding: Finding) -> Iterator[str]:
+        namespace = finding.object.namespace
+        where = f" in namespace {namespace}" if namespace not in ("", self.namespace) else ""
+        yield f"{finding.severity}{where}: {finding.message}"
+        if finding.affected != (self.subject,):
+            yield f"  affects:  {self._affected(finding)}"
+        for index, line in enumerate(finding.evidence):
+            yield f"  {'' if index else 'evidence:':<9} {line}"
+        for index, line in enumerate(finding.logs):
+            yield f"  {'' if index else 'log:':<9} | {line}".rstrip()
+        if finding.hint:
+            yield f"  hint:     {finding.hint}"
+
+    def _affected(self, finding: Finding) -> str:
+        """`Deployment web; 3 Pods`"""
+        implied = ("", finding.object.namespace or self.namespace)
+        parts = []
+        for kind, count in finding.affected_counts.items():
+            names = [
+                each.name if each.namespace in implied else f"{each.namespace}/{each.name}"
+                for each in finding.affected
+                if each.kind == kind
+            ]
+            if count == len(names) == 1:
+                parts.append(f"{kind} {names[0]}")
+            elif (kind == "Pod" and len(finding.affected_counts) > 1) or not names:
+                parts.append(counted(count, kind))
+            else:
+                parts.append(f"{counted(count, kind)} ({listed(names, _NAMED_MAX, count)})")
+        return "; ".join(parts)

@@ -1,0 +1,186 @@
+"""The two entry points, and the check of each kind."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from knarr.client.errors import InputError, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import NAMESPACES, NODES, PODS
+from knarr.diagnosis import objects
+from knarr.diagnosis.autoscalers import check_autoscaler
+from knarr.diagnosis.custom import check_by_conditions, is_custom
+from knarr.diagnosis.deletion import check_deleted, check_namespace
+from knarr.diagnosis.extensions import check_api_service, check_webhooks
+from knarr.diagnosis.inquiry import SEVERITIES, Cause, Check, Inquiry, Verdict, printable_ref
+from knarr.diagnosis.jobs import check_cron_job, check_job
+from knarr.diagnosis.nodes import check_budget, check_node
+from knarr.diagnosis.objects import ref_to, uid_of
+from knarr.diagnosis.pods import check_pod
+from knarr.diagnosis.reader import MISSING, Reader
+from knarr.diagnosis.rejections import check_quota
+from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
+from knarr.diagnosis.services import check_ingress, check_service
+from knarr.diagnosis.storage import check_claim, check_volume
+from knarr.diagnosis.wording import counted, printable
+from knarr.diagnosis.workloads import (
+    check_daemon_set,
+    check_deployment,
+    check_replica_set,
+    check_stateful_set,
+    controller_uid,
+)
+from knarr.kits import clock
+
+#: In the order in which everything is examined: owners before what they own, and kinds before those that refer to them.
+_CHECKS: Final[dict[Resource, Check]] = {
+    NODES: check_node,
+    objects.DEPLOYMENTS: check_deployment,
+    objects.STATEFUL_SETS: check_stateful_set,
+    objects.DAEMON_SETS: check_daemon_set,
+    objects.REPLICA_SETS: check_replica_set,
+    objects.REPLICATION_CONTROLLERS: check_replica_set,
+    objects.CRON_JOBS: check_cron_job,
+    objects.JOBS: check_job,
+    PODS: check_pod,
+    objects.CLAIMS: check_claim,
+    objects.VOLUMES: check_volume,
+    objects.SERVICES: check_service,
+    objects.INGRESSES: check_ingress,
+    objects.AUTOSCALERS: check_autoscaler,
+    objects.BUDGETS: check_budget,
+    objects.QUOTAS: check_quota,
+    objects.API_SERVICES: check_api_service,
+    **dict.fromkeys(objects.WEBHOOK_CONFIGURATIONS, check_webhooks),
+    NAMESPACES: check_namespace,
+}
+_BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, check in _CHECKS.items()}
+
+
+async def diagnose(http: HttpClient, resource: Resource, name: str, namespace: str = "") -> Diagnosis:
+    """What is wrong with one object. A Namespace stands for everything in it, too.
+
+    Raises ApiError if the object cannot be read, or the server does not respond; InputError for an invalid name.
+    """
+    _check_names(name, *([namespace] if resource.namespaced else []))
+    resource = next((each for each in _CHECKS if each.group_resource == resource.group_resource), resource)
+    subject = ref_to(resource, name, namespace)
+    inquiry = _inquiry(http, name if resource == NAMESPACES else None)
+    try:
+        item = await inquiry.reader.fetch(resource, name, subject.namespace)
+    except NotFound:
+        if resource == PODS and (cause := await _deleted_pod(inquiry, subject)):
+            return _diagnosis(inquiry, subject, Verdict("it no longer exists", [cause]))
+        raise
+    if resource == NAMESPACES and "deletionTimestamp" not in item["metadata"]:
+        return replace(await diagnose_all(http, name), subject=printable_ref(subject))
+    return _diagnosis(inquiry, subject, await inquiry.check(item))
+
+
+async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
+    """What is wrong in a namespace, or with "" in the cluster. It lists each kind once, in pages, and sends further
+    requests only for causes.
+
+    Raises ApiError if the namespace does not exist, or the server does not respond; InputError for an invalid name.
+    """
+    inquiry = _inquiry(http, namespace)
+    reader, causes = inquiry.reader, []
+    if namespace:
+        _check_names(namespace)
+        found = await reader.get(NAMESPACES, namespace)
+        if found is MISSING:
+            raise NotFound(404, "NotFound", f'namespaces "{namespace}" not found', {"kind": "namespaces"})
+        causes += await inquiry.causes_of([found] if found and "deletionTimestamp" in found["metadata"] else [])
+    served = [each for each in await reader.served() if {"list", "watch"} <= {*each.verbs}]
+    for resource in (*_CHECKS, *(each.resource for each in served if is_custom(each.resource.group))):
+        if resource.namespaced or not namespace:
+            causes += await _causes_of_kind(inquiry, resource, namespace)
+    causes = list(dict.fromkeys(causes))
+    return _diagnosis(inquiry, None, Verdict(_tally(inquiry, causes), causes))
+
+
+def _check_names(*names: str) -> None:
+    """These would make the path of something else."""
+    for name in names:
+        if name in ("", ".", "..") or "/" in name or not name.isprintable():
+            raise InputError(f"{name!r} is not a valid name")
+
+
+def _inquiry(http: HttpClient, scope: str | None) -> Inquiry:
+    now = clock.now().timestamp()
+    return Inquiry(Reader(http, now, scope), now, _examine)
+
+
+async def _examine(inquiry: Inquiry, item: Object) -> Verdict:
+    check = _BY_KIND.get((item["apiVersion"], item["kind"]), check_by_conditions)
+    if "deletionTimestamp" in item["metadata"] and check not in (check_pod, check_namespace):
+        check = check_deleted
+    return await check(inquiry, item)
+
+
+async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) -> list[Cause]:
+    """Leaves out what an owner has judged, such as the failed pods of a Job that has completed."""
+    if resource == PODS:
+        index = await inquiry.reader.all_pods(namespace)
+        pods = index.pods if index else ()
+        return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.judged or pod.deleted)
+    causes: list[Cause] = []
+    for item in await inquiry.reader.objects(resource, namespace) or ():
+        is_judged = resource in (objects.REPLICA_SETS, objects.JOBS) and controller_uid(item) in inquiry.judged
+        if is_judged and "deletionTimestamp" not in item["metadata"]:
+            inquiry.judged.add(uid_of(item))
+        else:
+            causes += (await inquiry.check(item)).causes
+    return causes
+
+
+async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
+    """What Events and knarr's log store remember; None if that is nothing."""
+    events = await inquiry.reader.events_of_deleted_pod(pod.namespace, pod.name)
+    logs = await inquiry.reader.stored_log(pod.namespace, pod=pod.name)
+    if not events and not logs:
+        return None
+    evidence = [f"{inquiry.ago(each.time)}: {each.reason}: {each.message}" for each in reversed(events[:4])]
+    cause = inquiry.cause("unknown", "Deleted", f"pod {pod.name} was deleted", pod, *evidence)
+    cause.logs, cause.affected = logs, [pod]
+    return cause
+
+
+def _tally(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
+    counts = Counter(cause.severity for cause in causes)
+    parts = {
+        "error": counted(counts["error"], "problem"),
+        "unknown": counted(counts["unknown"], "possible problem"),
+        "progressing": f"{counted(counts['progressing'], 'change')} in progress",
+        "warning": counted(counts["warning"], "warning"),
+    }
+    if causes:
+        return ", ".join(parts[severity] for severity in SEVERITIES if counts[severity])
+    if inquiry.reader.unchecked:
+        return "no problem found in what could be read" if inquiry.checked else "nothing could be checked"
+    return "no problem found" if inquiry.checked else "there is nothing to check"
+
+
+def _diagnosis(inquiry: Inquiry, subject: ObjectRef | None, verdict: Verdict) -> Diagnosis:
+    causes = sorted(verdict.causes, key=lambda cause: SEVERITIES.index(cause.severity))
+    worst, unchecked = causes[0].severity if causes else None, inquiry.reader.unchecked
+    status: Status = "healthy"
+    if worst == "error":
+        status = "unhealthy"
+    elif worst == "unknown" or unchecked or (worst != "progressing" and not verdict.conclusive):
+        status = "unknown"
+    elif worst == "progressing":
+        status = "progressing"
+    return Diagnosis(
+        subject=subject and printable_ref(subject),
+        namespace=printable(inquiry.reader.scope or (subject.namespace if subject else "")),
+        status=status,
+        summary=printable(verdict.summary),
+        findings=tuple(cause.finding() for cause in causes),
+        checked=dict(sorted(Counter(inquiry.checked.values()).items())),
+        unchecked=tuple(map(printable, unchecked)),
+    )

@@ -1,0 +1,210 @@
+"""Why a pod has no node.
+
+The scheduler's verdict is in the condition PodScheduled, since only the scheduler knows its own configuration. This
+adds what that message lacks: which taints and labels, and how much of a resource is missing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Final, NamedTuple
+
+from knarr.client.protocol import Object
+from knarr.client.workloads import NODES
+from knarr.codec import Quantity, json_dumps
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
+from knarr.diagnosis.nodes import not_ready
+from knarr.diagnosis.objects import CLAIMS, at, condition, name_of, namespace_of
+from knarr.diagnosis.pod_index import claims_of
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.wording import amount, counted, listed
+from knarr.pods import Placement, host_ports, pod_total
+
+_CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+_EFFECTS: Final = ("NoSchedule", "NoExecute")
+_SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector or node affinity, or label a node")
+#: Words of the scheduler, the finding's reason, and what to do. The scheduler filters in the reverse order, so the
+#: first match is about the nodes that came closest. Source: kube-scheduler `pkg/scheduler/framework/plugins`.
+_OBSTACLES: Final = (
+    ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
+    ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
+    ("topology spread", "TopologySpread", "add or label nodes, raise maxSkew, or use ScheduleAnyway"),
+    ("volume|free storage|disk|[Cc]laim|pvc", "VolumeUnavailable", "provide a volume on a node where the pod may run"),
+    ("Insufficient |Too many pods", "InsufficientResources", "request less, remove other pods, or add a node"),
+    ("free ports", "HostPortInUse", "use another hostPort or a Service, or add a node"),
+    ("taint", "UntoleratedTaint", "add a toleration to the pod, or remove the taint"),
+    ("were unschedulable", "NodesCordoned", "run knarr uncordon NODE, or add a node"),
+    ("node affinity/selector", *_SELECTOR_MISMATCH),
+    ("no nodes available", "NoNodes", "add a node"),
+)
+
+
+class _Nodes(NamedTuple):
+    """The nodes by what a pod's own spec says. selected: by nodeSelector and affinity. allowed: also by taints."""
+
+    all: list[Object]
+    selected: list[Object]
+    allowed: list[Object]
+
+
+async def unscheduled(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    spec, name, where = pod["spec"], name_of(pod), await inquiry.workload_of(pod)
+    if gates := listed(each["name"] for each in spec.get("schedulingGates") or ()):
+        severity = inquiry.waiting(pod["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        text, hint = f"the pod waits for the scheduling gate {gates}", "check the controller that removes the gate"
+        return [inquiry.cause(severity, "SchedulingGated", text, where, hint=hint, identity=gates)]
+    if causes := await _claim_causes(inquiry, pod):
+        return causes
+    verdict = condition(pod, "PodScheduled", "False").get("message")
+    if not verdict:
+        created, scheduler = pod["metadata"]["creationTimestamp"], spec.get("schedulerName")
+        severity = inquiry.waiting(created, REACTION_SECONDS, "error")
+        text, evidence = (
+            f"the scheduler {scheduler} has not placed the pod",
+            f"pod {name} is {inquiry.age(created)} old",
+        )
+        hint = "check that a scheduler of this name runs" * (severity == "error")
+        return [inquiry.cause(severity, "NotScheduled", text, where, evidence, hint=hint, identity=scheduler)]
+    verdict = re.split(r"(?<=\.),? (?:preemption: |no new claims to deallocate)", verdict)[0]
+    if node := at(pod, "status", "nominatedNodeName"):
+        text = f"the pod waits until pods of lower priority have left node {node}"
+        return [inquiry.cause("progressing", "Preempting", text, where, f"the scheduler reports: {verdict}")]
+    return await _no_fit(inquiry, pod, verdict)
+
+
+async def _claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
+    namespace, causes = namespace_of(pod), []
+    is_generated = {f"{name_of(pod)}-{each['name']}" for each in pod["spec"].get("volumes", ()) if "ephemeral" in each}
+    for name in claims_of(pod):
+        claim = await inquiry.reader.get(CLAIMS, name, namespace)
+        if claim is MISSING and name not in is_generated:
+            evidence, hint = f"pod {name_of(pod)} uses it", f"create it in namespace {namespace}, or correct the name"
+            causes.append(inquiry.missing(CLAIMS, name, namespace, evidence, hint=hint))
+        elif claim:
+            causes += [each for each in (await inquiry.check(claim)).causes if each.severity != "warning"]
+    return causes
+
+
+async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
+    spec, where = pod["spec"], await inquiry.workload_of(pod)
+    obstacles = ((reason, hint) for pattern, reason, hint in _OBSTACLES if re.search(pattern, verdict))
+    reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
+    requests = pod_total(spec, "requests")
+    identity = json_dumps([verdict, requests, *map(spec.get, ("nodeSelector", "affinity", "tolerations"))])
+    evidence = f"the scheduler reports: {verdict}"
+    cause = inquiry.cause("error", reason, "no node fits the pod", where, evidence, hint=hint, identity=identity)
+    if not cause.is_new:
+        return [cause, *cause.related]
+    if (found := await inquiry.reader.objects(NODES)) is None:
+        if reason == "InsufficientResources":
+            cause.evidence.append(_requested(requests))
+        return [cause]
+    placement = Placement(spec)
+    selected = [each for each in found if placement.selects(name_of(each), each["metadata"].get("labels"))]
+    nodes = _Nodes(found, selected, [each for each in selected if placement.tolerates(_taints(each), *_EFFECTS)])
+    if found and not selected:  # whatever else the scheduler has counted first
+        cause.reason, cause.hint = _SELECTOR_MISMATCH
+        cause.evidence += _label_evidence(spec, found)
+    elif reason == "InsufficientResources" and nodes.allowed:
+        await _add_shortage(inquiry, cause, requests, nodes)
+    elif reason == "HostPortInUse":
+        cause.evidence.append(
+            f"it needs the host port {listed(f'{port}/{kind}' for _, kind, port in host_ports(spec))}"
+        )
+    cause.evidence += _taint_evidence(placement, nodes)
+    if not nodes.allowed:
+        cause.related = [each for node in selected for each in not_ready(inquiry, node)]
+        if cause.related and len(cause.related) == len(selected):
+            cause.hint = "repair the nodes, or add one"
+    return [cause, *cause.related]
+
+
+def _taints(node: Object) -> list[Object]:
+    taints = at(node, "spec", "taints") or []
+    is_tainted = any(each["key"] == _CORDON["key"] for each in taints)
+    return [*taints, _CORDON] if at(node, "spec", "unschedulable") and not is_tainted else taints
+
+
+def _taint_evidence(placement: Placement, nodes: _Nodes) -> list[str]:
+    by_taint: dict[str, list[str]] = {}
+    for node in nodes.selected:
+        for taint in _taints(node):
+            if not placement.tolerates([taint], *_EFFECTS):
+                text = f"{taint['key']}{'=' + taint['value'] if taint.get('value') else ''}:{taint['effect']}"
+                by_taint.setdefault(text, []).append(name_of(node))
+    common = sorted(by_taint.items(), key=lambda each: -len(each[1]))[:2]
+    return [f"it does not tolerate the taint {taint} of {_named(names)}" for taint, names in common]
+
+
+def _named(nodes: list[str]) -> str:
+    return f"node {nodes[0]}" if len(nodes) == 1 else f"{counted(len(nodes), 'node')} ({listed(nodes, 3)})"
+
+
+def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:
+    evidence = []
+    for key, value in (spec.get("nodeSelector") or {}).items():
+        values = {at(node, "metadata", "labels", key) for node in nodes} - {None}
+        if value not in values:
+            others = f"; its values are {listed(sorted(values))}" if values else ""
+            evidence.append(f"no node has the label {key}={value}{others}")
+    required = at(spec, "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
+    if evidence or not required:
+        return evidence or ["no node has all labels of its nodeSelector"]
+    terms = [
+        " and ".join(
+            f"{each['key']} {each['operator']} {','.join(each.get('values') or ())}".strip()
+            for each in (*term.get("matchExpressions", ()), *term.get("matchFields", ()))
+        )
+        for term in required["nodeSelectorTerms"]
+    ]
+    among = " that its nodeSelector allows" if spec.get("nodeSelector") else ""
+    return [f"no node{among} matches its node affinity: {', or '.join(terms)}"]
+
+
+async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _Nodes) -> None:
+    """By how much the pod misses the node that comes closest."""
+    needed = {name: value for name, value in requests.items() if value} | {"pods": 1}
+    capacity = {name_of(node): {name: _allocatable(node, name) for name in needed} for node in nodes.allowed}
+    which = "node" if len(nodes.allowed) == len(nodes.all) else "eligible node"
+    too_large = []
+    for resource, value in needed.items():
+        node = max(capacity, key=lambda name: capacity[name][resource])
+        if value > (most := capacity[node][resource]):
+            largest = f"the largest {which}, {node}, has {amount(resource, most)} in all"
+            detail = f"{largest}: {amount(resource, value - most)} too little" if most else f"no {which} has any"
+            too_large.append(f"{_requested({resource: value})}, but {detail}")
+    if too_large:
+        cause.evidence += too_large
+        cause.hint = "request less, or add a node that is large enough"
+        return
+    if (index := await inquiry.reader.all_pods("")) is None:
+        cause.evidence.append(_requested(requests))
+        return
+    free = {}
+    for node, allocatable in capacity.items():
+        free[node] = Counter(allocatable)
+        for pod in index.by_node.get(node, ()):
+            if not pod.ended:
+                free[node].subtract(dict(pod.requests, pods=1))
+    node = min(free, key=lambda name: sum(max(1 - free[name][each] / value, 0) for each, value in needed.items()))
+    evidence = []
+    for resource, value in needed.items():
+        left, total = max(free[node][resource], 0), amount(resource, capacity[node][resource])
+        if resource == "pods" and not left:
+            evidence.append(f"the closest {which}, {node}, has reached its limit of {total} pods")
+        elif value > left:
+            state = f"the closest {which}, {node}, has {amount(resource, left)} of {total} unrequested"
+            short = amount(resource, value - left)
+            evidence.append(f"{_requested({resource: value})}, but {state}: {short} too little")
+    cause.evidence += evidence or [f"node {node} has enough unrequested resources now"]
+
+
+def _requested(requests: dict[str, int]) -> str:
+    amounts = [f"{amount(name, value)} {name}" for name, value in requests.items() if value]
+    return f"it requests {', '.join(amounts)}" if amounts else ""
+
+
+def _allocatable(node: Object, resource: str) -> int:
+    quantity = Quantity(at(node, "status", "allocatable", resource) or 0)
+    return quantity.milli if resource == "cpu" else quantity.value

@@ -1,0 +1,94 @@
+"""PersistentVolumeClaims and PersistentVolumes.
+
+Source: kube-controller-manager `pkg/controller/volume/persistentvolume`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from knarr.client.protocol import Object
+from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import STORAGE_CLASSES, VOLUMES, at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.reader import MISSING
+from knarr.diagnosis.wording import listed
+
+_SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
+_NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
+
+
+async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
+    spec, where, phase = claim["spec"], ref_of(claim), at(claim, "status", "phase")
+    if phase == "Bound":
+        errors = [explanation(condition(claim, f"{each}ResizeError", "True")) for each in ("Controller", "Node")]
+        text, hint = f"{title(claim)} cannot be expanded", "correct what its driver reports"
+        causes = [inquiry.cause("warning", "ResizeFailed", text, where, *errors, hint=hint)] if any(errors) else []
+        return Verdict(f"it is bound to volume {spec.get('volumeName')}", causes)
+    if phase == "Lost":
+        text = f"{title(claim)} has lost its volume {spec.get('volumeName')}"
+        hint = "restore that PersistentVolume, or create a new claim"
+        return Verdict("it is lost", [inquiry.cause("error", "ClaimLost", text, where, hint=hint)])
+    cause = await _unbound(inquiry, claim)
+    if cause is None:
+        return Verdict("it is not bound until a pod that uses it is scheduled", conclusive=False)
+    return Verdict("it is not bound", [cause])
+
+
+async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
+    """None if it waits for a pod, as its class demands."""
+    spec, where, reader = claim["spec"], ref_of(claim), inquiry.reader
+    class_name, volume, created = (
+        spec.get("storageClassName"),
+        spec.get("volumeName"),
+        claim["metadata"]["creationTimestamp"],
+    )
+    if volume and await reader.get(VOLUMES, volume) is MISSING:
+        return inquiry.missing(VOLUMES, volume, "", f"{title(claim)} names it", hint="create it, or correct volumeName")
+    storage_class = await reader.get(STORAGE_CLASSES, class_name) if class_name and not volume else None
+    if storage_class is MISSING:
+        names = listed(map(name_of, await reader.objects(STORAGE_CLASSES) or ()))
+        evidence = f"{title(claim)} requests it, and is not bound", f"the cluster has {names}" if names else ""
+        hint = "create the class, or create the claim again with another one"
+        return inquiry.missing(STORAGE_CLASSES, str(class_name), "", *evidence, hint=hint)
+    has_node = at(claim, "metadata", "annotations", _SELECTED_NODE)
+    events = await reader.events(claim)
+    failure = next((each for each in events if each.warning), None)
+    text = f"{title(claim)} is not bound"
+    if failure is not None:
+        evidence_of_failure, hint = f"{inquiry.ago(failure.time)}: {failure.message}", "correct what is reported"
+        return inquiry.cause("error", "ClaimUnbound", text, where, evidence_of_failure, hint=hint)
+    is_lazy = at(storage_class, "volumeBindingMode") == "WaitForFirstConsumer"
+    if not has_node and (is_lazy or any(each.reason.startswith("WaitFor") for each in events[:1])):
+        return None
+    latest = f"{inquiry.ago(events[0].time)}: {events[0].message}" if events else ""
+    provisioner = at(storage_class, "provisioner")
+    if provisioner and provisioner != _NO_PROVISIONER:
+        waits = f"it is {inquiry.age(created)} old, and waits for a volume from the provisioner {provisioner}"
+        severity, hint = (
+            inquiry.waiting(created, START_SECONDS, "error"),
+            "check that this provisioner runs, and its log",
+        )
+        return inquiry.cause(severity, "ClaimUnbound", text, where, waits, hint=hint)
+    if volume or (class_name and storage_class is None):
+        return inquiry.cause(inquiry.waiting(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)
+    is_certain = any(each.reason == "FailedBinding" for each in events)
+    needs = f"{at(spec, 'resources', 'requests', 'storage')}, {listed(spec['accessModes'])}"
+    source = f"its class {class_name} creates no volumes" if class_name else "it has no StorageClass"
+    return inquiry.cause(
+        "error" if is_certain else inquiry.waiting(created, REACTION_SECONDS, "error"),
+        "ClaimUnbound",
+        text,
+        where,
+        f"{source}, so it needs an available PersistentVolume that matches ({needs})",
+        latest,
+        hint="create such a volume, or create the claim again with a class that provisions one",
+    )
+
+
+async def check_volume(inquiry: Inquiry, volume: Object) -> Verdict:
+    status = volume.get("status") or {}
+    if status.get("phase") == "Failed":
+        text, hint = f"{title(volume)} could not be reclaimed", "clean up its storage, and delete it"
+        cause = inquiry.cause("error", "VolumeFailed", text, ref_of(volume), explanation(status), hint=hint)
+        return Verdict("it has failed", [cause])
+    return Verdict(f"its phase is {status.get('phase')}", conclusive=status.get("phase") in ("Available", "Bound"))

@@ -1,0 +1,55 @@
+"""Pieces of sentences, and text from the cluster made safe for a terminal."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+_TEXT_MAX: Final = 600  # characters
+_COLOR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_BYTE_UNITS: Final = (("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10))
+
+
+def printable(text: str) -> str:
+    """One line of limited length. Colors are removed, and other control characters are written as escapes."""
+    text = _COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    ")
+    if len(text) > _TEXT_MAX:  # an error's cause is at its end
+        text = f"{text[: _TEXT_MAX // 2]} ... {text[-_TEXT_MAX // 2 :]}"
+    if text.isprintable():
+        return text
+    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+
+
+def counted(count: int, noun: str) -> str:
+    """`1 pod`, `1,200 pods`"""
+    if count == 1:
+        return f"1 {noun}"
+    if noun.endswith("y") and noun[-2:-1] not in "aeiou":
+        return f"{count:,} {noun[:-1]}ies"
+    return f"{count:,} {noun}{'es' if noun.endswith(('s', 'x', 'ch')) else 's'}"
+
+
+def share(part: int, total: int, noun: str, state: str) -> str:
+    """`1 of 3 pods is ready`"""
+    if total == 1:
+        return f"its {noun} is {'' if part else 'not '}{state}"
+    return f"{part:,} of {counted(total, noun)} {'is' if part == 1 else 'are'} {state}"
+
+
+def listed(names: Iterable[str], most: int = 5, total: int = 0) -> str:
+    """`a, b and 3 more`. total: their number, if `names` has only some."""
+    known = list(names)
+    more = (total or len(known)) - len(known[:most])
+    return ", ".join(known[:most]) + (f" and {more:,} more" if more > 0 else "")
+
+
+def amount(resource: str, value: int) -> str:
+    """value: as from `pod_total`. Bytes are rounded to a tenth of the unit."""
+    if resource == "cpu":
+        return f"{value}m" if value % 1000 else str(value // 1000)
+    if resource in ("memory", "ephemeral-storage") or resource.startswith("hugepages-"):
+        for unit, size in _BYTE_UNITS:
+            if value >= size and (unit != "Gi" or value % size == 0):
+                return f"{value / size:.1f}".removesuffix(".0") + unit
+    return str(value)

@@ -1,0 +1,154 @@
+"""Deployments, ReplicaSets, StatefulSets and DaemonSets: their pods, the pods that they lack, and their rollouts."""
+
+from __future__ import annotations
+
+from knarr.client.protocol import Object
+from knarr.codec import json_loads
+from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
+from knarr.diagnosis.objects import (
+    REPLICA_SETS,
+    at,
+    condition,
+    controller_of,
+    explanation,
+    is_outdated,
+    name_of,
+    namespace_of,
+    ref_of,
+    title,
+    uid_of,
+)
+from knarr.diagnosis.pod_index import Pod
+from knarr.diagnosis.rejections import creation_causes
+from knarr.diagnosis.wording import counted, share
+from knarr.values import selector_text
+
+
+def controller_uid(item: Object) -> str:
+    return str(controller_of(item).get("uid", ""))
+
+
+async def pods_of(inquiry: Inquiry, item: Object, owners: set[str] | None) -> list[Pod] | None:
+    """The pods that a workload selects. owners: the uids of their controllers; None if they are unknown."""
+    selector = at(item, "spec", "selector") or {}
+    if item["kind"] == "ReplicationController":
+        selector = {"matchLabels": selector}
+    pods = await inquiry.reader.pods(namespace_of(item), selector)
+    inquiry.judged.add(uid_of(item))
+    return pods if pods is None or owners is None else [pod for pod in pods if pod.owner in owners]
+
+
+async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
+    spec, status, labels = item["spec"], item.get("status") or {}, selector_text(item["spec"]["selector"])
+    sets = await inquiry.reader.grouped(REPLICA_SETS, namespace_of(item), controller_uid, uid_of(item), labels)
+    pods = await pods_of(inquiry, item, None if sets is None else set(map(uid_of, sets)))
+    causes = await _pod_causes(inquiry, item, pods)
+    for each in [item] if sets is None else sets:
+        if condition(each, "ReplicaFailure", "True"):
+            causes += await creation_causes(inquiry, each)
+    desired, updated, available = spec["replicas"], status.get("updatedReplicas", 0), status.get("availableReplicas", 0)
+    old = status.get("replicas", 0) - updated
+    summary = _replicas(available, desired, "available")
+    if old > 0:
+        summary += f"; the rollout is not finished: {counted(old, 'replica')} of an earlier revision left"
+    is_done = available >= desired and updated >= desired and not old
+    stalled, target = condition(item, "Progressing", "False"), f"deployment/{name_of(item)} -n {namespace_of(item)}"
+    if spec.get("paused"):
+        text, hint = f"the rollout of {title(item)} is paused", f"knarr rollout resume {target}"
+        causes.append(inquiry.cause("warning", "Paused", text, ref_of(item), hint=hint))
+        is_done = available >= desired
+    elif stalled and not is_done and (old > 0 or not has_error(causes)):
+        text = f"the rollout of {title(item)} is stuck"
+        hint = f"fix the new revision, or go back: knarr rollout undo {target}" if old > 0 else ""
+        causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), explanation(stalled), hint=hint))
+    return _verdict(inquiry, item, summary, causes, is_done)
+
+
+async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
+    """Or a ReplicationController."""
+    causes = await _pod_causes(inquiry, item, await pods_of(inquiry, item, {uid_of(item)}))
+    if condition(item, "ReplicaFailure", "True"):
+        causes += await creation_causes(inquiry, item)
+    desired, available = item["spec"]["replicas"], at(item, "status", "availableReplicas") or 0
+    return _verdict(inquiry, item, _replicas(available, desired, "available"), causes, available >= desired)
+
+
+async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
+    spec, status = item["spec"], item.get("status") or {}
+    pods = await pods_of(inquiry, item, {uid_of(item)})
+    causes = await _pod_causes(inquiry, item, pods)
+    desired, ready = spec["replicas"], status.get("readyReplicas", 0)
+    if status.get("replicas", 0) < desired:
+        causes += await creation_causes(inquiry, item)
+    is_rolling = at(spec, "updateStrategy", "type") == "RollingUpdate"
+    partition = at(spec, "updateStrategy", "rollingUpdate", "partition") or 0
+    if is_rolling and not partition and spec.get("podManagementPolicy") == "OrderedReady" and has_error(causes):
+        stale = (
+            each for each in pods or () if each.labels.get("controller-revision-hash") != status.get("updateRevision")
+        )
+        if pod := next((each for each in stale if not each.ready and not each.deleted), None):
+            text = f"{title(item)} does not update pod {pod.name} while that is not ready"
+            evidence, hint = "the pod has an earlier template", f"knarr delete pod {pod.name} -n {pod.namespace}"
+            causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), evidence, hint=hint))
+    is_updated = not is_rolling or status.get("updatedReplicas", 0) >= desired - partition
+    return _verdict(inquiry, item, _replicas(ready, desired, "ready"), causes, ready >= desired and is_updated)
+
+
+async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
+    status = item.get("status") or {}
+    causes = await _pod_causes(inquiry, item, await pods_of(inquiry, item, {uid_of(item)}))
+    desired, available = status.get("desiredNumberScheduled", 0), status.get("numberAvailable", 0)
+    if status.get("currentNumberScheduled", 0) < desired or not status.get("observedGeneration"):
+        causes += await creation_causes(inquiry, item)
+    if not desired and status.get("observedGeneration") and not is_outdated(item):
+        text, hint = f"no node is eligible for {title(item)}", "check its nodeSelector, node affinity and tolerations"
+        return Verdict(
+            "it runs on no node", [*causes, inquiry.cause("warning", "NoEligibleNode", text, ref_of(item), hint=hint)]
+        )
+    is_rolling = at(item, "spec", "updateStrategy", "type") == "RollingUpdate"
+    is_updated = not is_rolling or status.get("updatedNumberScheduled", 0) >= desired
+    return _verdict(
+        inquiry, item, share(available, desired, "pod", "available"), causes, available >= desired and is_updated
+    )
+
+
+def _replicas(count: int, desired: int, state: str) -> str:
+    return share(min(count, desired), desired, "replica", state) if desired else "it is scaled to 0"
+
+
+async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
+    """A pod that has failed is replaced, so it is only worth a warning."""
+    causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
+    if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:
+        pod = failed[-1]
+        text = f"{title(item)} has {counted(len(failed), 'failed pod')}"
+        evidence = f"pod {pod.name}: {explanation(json_loads(pod.encoded)['status']) or 'Failed'}"
+        hint = f"knarr why pod/{pod.name} -n {pod.namespace}; failed pods stay until you delete them"
+        causes.append(inquiry.cause("warning", "FailedPods", text, ref_of(item), evidence, hint=hint))
+    return causes
+
+
+def _verdict(inquiry: Inquiry, item: Object, summary: str, causes: list[Cause], is_done: bool) -> Verdict:
+    """Adds a cause if the workload is not in its desired state, and none explains that."""
+    where = ref_of(item)
+    if not only_warnings(causes):
+        return Verdict(summary, causes)
+    if not at(item, "status", "observedGeneration"):
+        severity = inquiry.waiting(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
+        hint = "check that the controllers run" * (severity != "progressing")
+        causes.append(
+            inquiry.cause(severity, "NotObserved", f"no controller has processed {title(item)}", where, hint=hint)
+        )
+    elif is_outdated(item):
+        text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check the controllers"
+        causes.append(inquiry.cause("progressing", "NotObserved", text, where, hint=hint))
+    elif not is_done and inquiry.reader.unchecked:
+        causes.append(
+            inquiry.cause("unknown", "Incomplete", f"{title(item)} is not in its desired state", where, summary)
+        )
+    elif not is_done:
+        wait = at(item, "spec", "minReadySeconds")
+        evidence = f"a pod counts as available when it has been ready for {wait}s" if wait else "no pod shows a fault"
+        text, hint = f"{title(item)} is not in its desired state yet", "if this lasts, check the controllers"
+        causes.append(inquiry.cause("progressing", "Incomplete", text, where, summary, evidence, hint=hint))
+    return Verdict(summary, causes)

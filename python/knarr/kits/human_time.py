@@ -1,0 +1,42 @@
+"""Durations for people, as in kubectl's column AGE.
+
+Source: apimachinery `pkg/util/duration`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_MINUTE: Final = 60
+_HOUR: Final = 60 * _MINUTE
+_DAY: Final = 24 * _HOUR
+_YEAR: Final = 365 * _DAY
+
+
+def duration(seconds: float) -> str:
+    """Two or three digits that matter: `5m30s`, `3d4h`, `2y10d`."""
+    total = int(seconds)
+    if total < -1:
+        return "<invalid>"
+    if total < 2 * _MINUTE:
+        return f"{max(total, 0)}s"
+    if total < 10 * _MINUTE:
+        return _pair(total, _MINUTE, "m", 1, "s")
+    if total < 3 * _HOUR:
+        return f"{total // _MINUTE}m"
+    if total < 8 * _HOUR:
+        return _pair(total, _HOUR, "h", _MINUTE, "m")
+    if total < 2 * _DAY:
+        return f"{total // _HOUR}h"
+    if total < 8 * _DAY:
+        return _pair(total, _DAY, "d", _HOUR, "h")
+    if total < 2 * _YEAR:
+        return f"{total // _DAY}d"
+    if total < 8 * _YEAR:
+        return _pair(total, _YEAR, "y", _DAY, "d")
+    return f"{total // _YEAR}y"
+
+
+def _pair(total: int, large: int, large_name: str, small: int, small_name: str) -> str:
+    rest = total % large // small
+    return f"{total // large}{large_name}" + (f"{rest}{small_name}" if rest else "")
