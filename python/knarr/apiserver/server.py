@@ -18,12 +18,14 @@ from knarr.admission import all_plugins
 from knarr.apiserver import routes
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.definitions import Definitions
+from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
 from knarr.apiserver.figures import store_metrics
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
+from knarr.client.encryption_file import KeyFile
 from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
@@ -55,7 +57,8 @@ class Options:
     `_core.Store.open`. etcd: the external store, in the form of `_core.Store.connect`; then store_dir is only for
     snapshots. shares: what a joining master is told to use the same external store. scheduler_config: the file with a
     KubeSchedulerConfiguration. node_ports: the first and the last NodePort. security: the settings that a joining
-    master inherits. security_fingerprints: the same, as masters compare them."""
+    master inherits. security_fingerprints: the same, as masters compare them. encryption_file: the keys of encrypted
+    Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption."""
 
     store_dir: str
     pki_dir: str
@@ -73,6 +76,8 @@ class Options:
     logs: LogSettings = field(default_factory=LogSettings)
     security: Mapping[str, Any] = field(default_factory=dict, repr=False)
     security_fingerprints: Mapping[str, str] = field(default_factory=dict)
+    encryption_file: str | None = None
+    encrypt_new: bool = False
 
 
 class ApiServer:
@@ -114,6 +119,7 @@ class ApiServer:
             self.add_route(route)
         self.scheduler: _core.Scheduler | None = None
         self.leading: Leading | None = None
+        self.encryption: EncryptionManager | None = None
         self.controllers_in_process = False
         self.aggregator = Aggregator(self)
         self.definitions = Definitions(self)
@@ -134,6 +140,9 @@ class ApiServer:
         """A server on a directory, with the built-in kinds, all plugins and all routes. Raises OpenError."""
         from knarr.api import all_kinds
 
+        key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
+        with key_errors():
+            key_file.load()  # before the store is touched
         try:
             if options.etcd is not None:
                 store = _core.Store.connect(dict(options.etcd))
@@ -143,6 +152,7 @@ class ApiServer:
         except OSError as error:
             embedded = f"see {options.store_dir}, or start with another --data-dir"
             raise OpenError(str(error), embedded if options.etcd is None else "check etcd and its logs") from None
+        encryption = EncryptionManager.open(store, key_file, options)
         pki = Path(options.pki_dir)
         authn = {
             "client_ca": (pki / "ca.crt").read_bytes(),
@@ -163,7 +173,7 @@ class ApiServer:
             options.node_ports,
         )
         made.aggregator.load_certificate(pki)
-        made.store_dir = options.store_dir
+        made.store_dir, made.encryption = options.store_dir, encryption
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
         made.shares, made.logs = options.shares, options.logs
         made.security, made.security_fingerprints = options.security, options.security_fingerprints
@@ -191,6 +201,8 @@ class ApiServer:
                 raise OpenError(what, "choose another --port") from None
         self.leading.start()
         self.definitions.start()
+        if self.encryption is not None:
+            self.encryption.start(self.local)
         log.info("serving on %s:%d", options.address, self.port)
 
     def _scheduler(self, file: str | None) -> _core.Scheduler:
@@ -224,6 +236,8 @@ class ApiServer:
             self.leading.stop()
         if self.scheduler is not None:
             self.scheduler.stop()
+        if self.encryption is not None:
+            self.encryption.stop()
         self.store.close()
 
     def advance(self, seconds: float) -> None:

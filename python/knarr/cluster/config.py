@@ -75,6 +75,7 @@ class Config:
     store_cert: str | None = None
     store_key: str | None = None
     store_cluster: str = ""
+    encryption_provider_config: str | None = None
     cluster_domain: str = "cluster.local"
     service_node_port_range: str = "30000-32767"
     pod_routing: str = "auto"

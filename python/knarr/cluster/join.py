@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
-from knarr.cluster import lifecycle, log_config, raft_ca, security, startup
+from knarr.cluster import encryption, lifecycle, log_config, raft_ca, security, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import no_response, send
@@ -100,6 +100,8 @@ def join(
     config = settle(directory, {**dataclasses.asdict(config), **files.settings})
     for path, content in files.contents.items():
         write_private(config.paths.data_dir / path, content)
+    if files.encryption_keys:
+        encryption.restore_keys(config, files.encryption_keys.encode())
     remember(config, files.masters)
     config.save()
     say(f"joined {url} as {config.node_name}")
@@ -136,6 +138,7 @@ class Told:
     settings: dict[str, Any]
     masters: list[str]
     contents: dict[str, bytes]
+    encryption_keys: str = dataclasses.field(default="", repr=False)
 
 
 def ask_node(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
@@ -170,14 +173,14 @@ def ask_master(config: Config, url: str, authority: str, token: str, given: Mapp
         contents["invitation"] = base64.b64decode(answer["invitation"])
         if answer.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""
-        return Told(settings, answer["masters"], contents)
+        return Told(settings, answer["masters"], contents, answer.get("encryptionKeys", ""))
     # The files of the flags, if there are any, are this host's own.
     settings |= shared(answer["store"]["settings"], given)
     for name, content in answer["store"]["files"].items():
         if given.get(name) is None:
             contents[f"pki/{name}.pem"] = content.encode()
             settings[name] = str(config.paths.pki / f"{name}.pem")
-    return Told(settings, answer["masters"], contents)
+    return Told(settings, answer["masters"], contents, answer.get("encryptionKeys", ""))
 
 
 def checked_server(text: str) -> str:

@@ -127,8 +127,9 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
     """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
 
     def check_host() -> None:
-        from knarr.cluster import checks
+        from knarr.cluster import checks, encryption
 
+        encryption.check_key_file(config)
         checks.enforce(config, say)
 
     if supervisor_of(config) is not None:

@@ -104,6 +104,12 @@ HOST = (
         "Keep the data in this etcd; several members are separated by commas.  [default: an embedded store]",
     ),
     *STORE_ACCESS,
+    Setting(
+        "encryption-provider-config",
+        "path",
+        "FILE",
+        "Where this master keeps the keys of encrypted Secrets.  [default: pki/encryption-config.yaml]",
+    ),
     Setting("labels", "list", "KEY=VALUE", "Initial labels of the Node.", separator="="),
     Setting("taints", "list", "KEY=VALUE:EFFECT", "Initial taints of the Node."),
     Setting("max-pods", "number", "COUNT", "The most pods on this node.  [default: 110]"),
@@ -167,7 +173,11 @@ def kept_fields(joined: bool) -> tuple[str, ...]:
     """The fields that keep their value when their key leaves the file, because stored data, running pods or other hosts
     depend on it. joined: whether the host got the shared settings from a cluster."""
     host = ("node_name", "port", "runtime", "cri", "docker", "store", *(each.field for each in STORE_ACCESS))
-    return (*host, *(SHARED if joined else ("cluster_cidr", "node_cidr_mask_size", "service_cidr")))
+    return (
+        *host,
+        "encryption_provider_config",
+        *(SHARED if joined else ("cluster_cidr", "node_cidr_mask_size", "service_cidr")),
+    )
 
 
 def split_items(text: str) -> list[str]:

@@ -16,6 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from knarr.cluster import encryption
 from knarr.cluster.config import Config, is_given, remembered, resolved, settle, write_private
 from knarr.cluster.group import group
 from knarr.cluster.health import call, failing_as
@@ -27,6 +28,7 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.paths import sync_directory
 
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
+ENCRYPTION_KEYS = "encryption-config.yaml"
 SAVE_SECONDS_MAX = 600.0  # without the file growing
 
 
@@ -55,6 +57,10 @@ def save(config: Config, file: Path) -> dict[str, Any]:
                 archive.addfile(head, io.BytesIO(text))
                 for name in KEYS:
                     archive.add(config.paths.pki / name, f"pki/{name}")
+                if (keys := encryption.backup_keys(config)) is not None:
+                    head = tarfile.TarInfo(ENCRYPTION_KEYS)
+                    head.size, head.mode = len(keys), 0o600
+                    archive.addfile(head, io.BytesIO(keys))
                 archive.add(data, "store")
             raw.flush()
             os.fsync(raw.fileno())
@@ -133,6 +139,8 @@ def restore(data_dir: str | None, file: Path, given: Mapping[str, Any], say: Cal
         with opened(file) as archive:
             for name in KEYS:
                 write_private(config.paths.pki / name, content(archive, f"pki/{name}", file))
+            if ENCRYPTION_KEYS in archive.getnames():
+                encryption.restore_keys(config, content(archive, ENCRYPTION_KEYS, file))
             data = archive.extractfile("store")
             with os.fdopen(os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
                 while data is not None and (piece := data.read(1 << 20)):

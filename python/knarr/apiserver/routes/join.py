@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
 
 if TYPE_CHECKING:
@@ -67,7 +68,7 @@ def join(server: ApiServer, request: Request) -> Response:
     told["keys"] = {file: (pki_dir(server) / file).read_text() for file in KEYS}
     if server.shares:
         told["store"] = server.shares
-        return answer(request, told)
+        return answer(request, told | keys_for_new_master(server))
     try:
         told["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
     except ValueError as cause:
@@ -75,7 +76,7 @@ def join(server: ApiServer, request: Request) -> Response:
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
     told["raftCARequired"] = requires_raft_ca(server)
-    return answer(request, told)
+    return answer(request, told | keys_for_new_master(server))  # last: from now on, a rotation waits for this master
 
 
 def requires_raft_ca(server: ApiServer) -> bool:

@@ -57,6 +57,8 @@ def run(config: Config) -> None:
         logs=log_config.log_settings(config),
         security=security.shared(config),
         security_fingerprints=security.fingerprints(security.shared(config)),
+        encryption_file=config.encryption_provider_config,
+        encrypt_new=not config.join,
     )
     try:
         server = ApiServer.open(options)

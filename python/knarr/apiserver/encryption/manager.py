@@ -1,0 +1,296 @@
+"""`EncryptionManager`: one master's part in the encryption of Secrets."""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from knarr import _core
+from knarr.apiserver.encryption.state import Change, Master, Report, State, encode
+from knarr.apiserver.http import Object
+from knarr.client.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
+from knarr.client.kube_file import KubeFileError
+from knarr.errors import Conflict, OpenError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.local import Local
+    from knarr.apiserver.server import Options
+
+log = logging.getLogger("knarr.apiserver")
+
+LEVEL: Final = 5  # the feature level that allows encrypted values
+_BATCH: Final = 64  # Secrets that are rewritten at once
+_BUSY_SECONDS: Final = 1.0  # between two checks during a change; new records end the wait early
+_IDLE_SECONDS: Final = 10.0
+_GRACE_SECONDS: Final = 1.0  # before a compaction, for requests and watches that are just before its revision
+_LEVEL_SECONDS_MAX: Final = 30.0
+_MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
+# All masters have these files, so they can carry the first key.
+_SHARED_SECRETS: Final = ("ca.key", "sa.key")
+# What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
+_TEMPORARY_COPIES: Final = ("run/snapshot-*", "run/copied*", "run/restored*")
+_KEPT_COPIES: Final = ("store.old", "backups/*")
+
+
+@contextmanager
+def key_errors() -> Iterator[None]:
+    """Turns the errors of a start into OpenError."""
+    try:
+        yield
+    except KubeFileError as error:
+        raise OpenError(str(error), HINT) from None
+    except OSError as error:
+        raise OpenError(f"the encryption of Secrets cannot be set up: {error}", "see docs/encryption.md") from None
+
+
+class EncryptionManager:
+    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails."""
+
+    def __init__(self, store: _core.Store, file: KeyFile, options: Options) -> None:
+        self._store, self._core, self._file = store, _core.Encryption(store), file
+        self._pki, self._data_dir = Path(options.pki_dir), Path(options.store_dir).parent
+        self._name: str = (options.etcd or options.member or {}).get("name", "")
+        self._on_etcd = options.etcd is not None
+        self._local: Local | None = None
+        self._file_lock = threading.Lock()
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="knarr-encryption")
+        for secret in (*(key.secret for key in file.load()), *self._shared_keys()):
+            self._core.add_key(secret)
+
+    @classmethod
+    def open(cls, store: _core.Store, file: KeyFile, options: Options) -> EncryptionManager:
+        """Call this before anything else uses the store. Unless this master can read and write all Secrets, it closes
+        the store and raises OpenError."""
+        try:
+            with key_errors():
+                made = cls(store, file, options)
+                for key_id in filter(None, (made._state().key, *made._core.census())):
+                    made._key(key_id)
+                if options.encrypt_new:
+                    made._encrypt_new_cluster()
+        except OpenError:
+            store.close()
+            raise
+        return made
+
+    def _encrypt_new_cluster(self) -> None:
+        """Enable encryption if the store is empty and has no other masters."""
+        if self._store.stats()["cluster"]["keys"] or len(self._store.members()[1]) > 1:
+            return
+        self._core.write({}, {})  # a new store raises its feature level after its first write
+        end = time.monotonic() + _LEVEL_SECONDS_MAX
+        while self._store.standing()["level"] < LEVEL:
+            if time.monotonic() > end:
+                raise OSError(f"the new store has not reached feature level {LEVEL}")
+            time.sleep(0.001)
+        key = self._first_key()
+        records = {
+            "keyring": self._core.keyring(key.secret, []),
+            "change": encode(Change(purge=False, finished=True)),
+            "rewritten": key.id.encode(),
+            f"masters/{self._name}": encode(Report(self._me().member, key.id)),
+        }
+        if self._core.write(records, {"keyring": 0}):
+            self._file.make_current(key)
+
+    def start(self, local: Local) -> None:
+        """Run in its own thread until `stop`."""
+        self._local = local
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop after the current step. The next start continues there."""
+        self._stopped.set()
+        self._core.wake()
+        if self._thread.ident is not None:
+            self._thread.join()
+
+    def enable(self) -> bool:
+        """Begin to encrypt. Returns False if that has happened before. Raises Conflict."""
+        state = self._current_state()
+        if state.key:
+            return False
+        if self._store.standing()["level"] < LEVEL:
+            raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
+        return self._begin(state, self._first_key(), self._shared_keys(), Change(was_plain=True))
+
+    def rotate(self) -> bool:
+        """Begin to change the key. Returns False if another change is not finished. Raises Conflict."""
+        state = self._current_state()
+        if not state.key:
+            raise Conflict("Secrets are not encrypted")
+        if not state.change.finished:
+            return False
+        previous = self._key(state.key)
+        return self._begin(state, self._new_key(), [previous.secret], Change(was_plain=state.change.was_plain))
+
+    def status(self) -> Object:
+        state, counts = self._current_state(), self._core.census()
+        plain = counts.pop("", 0)
+        masters = []
+        for master in self._masters() if state.key else ():
+            report, down = state.report(master), master.name in state.change.down
+            found = {"pending": state.pending(master), "problem": report.problem, "plainCopies": report.plain_copies}
+            masters.append({"name": master.name, "down": down, **found})
+        return {
+            "enabled": bool(state.key),
+            "key": state.key,
+            "finished": state.change.finished,
+            "keyFile": str(self._file.path),
+            "secrets": {"currentKey": counts.pop(state.key, 0), "olderKeys": sum(counts.values()), "plain": plain},
+            "masters": masters,
+        }
+
+    def keys_for_new_master(self) -> str:
+        """The content of its key file; "" if encryption is not enabled."""
+        state = self._current_state()
+        return render([self._key(state.key), *self._file.load()]).decode() if state.key else ""
+
+    def _state(self) -> State:
+        return State(self._core.records())
+
+    def _current_state(self) -> State:
+        self._core.barrier()
+        return self._state()
+
+    def _shared_keys(self) -> list[bytes]:
+        return [
+            self._core.shared_key((self._pki / name).read_bytes())
+            for name in _SHARED_SECRETS
+            if (self._pki / name).exists()
+        ]
+
+    def _key(self, key_id: str) -> Key:
+        secret = self._core.key(key_id)
+        if secret is None:
+            where = (
+                f"which is not in {self._file.path}"
+                if self._file.path.exists()
+                else f"but {self._file.path} is missing"
+            )
+            raise KubeFileError(f"Secrets are encrypted with key {key_id}, {where}")
+        return Key(secret)
+
+    def _first_key(self) -> Key:
+        """The administrator may have provided it."""
+        key = next(iter(self._file.load()), None) or self._new_key()
+        self._core.add_key(key.secret)
+        return key
+
+    def _new_key(self) -> Key:
+        """It is on disk before anything depends on it."""
+        key = Key(os.urandom(KEY_BYTES))
+        with self._file_lock:
+            self._file.add([key])
+        self._core.add_key(key.secret)
+        return key
+
+    def _begin(self, state: State, key: Key, others: list[bytes], change: Change) -> bool:
+        records = {"keyring": self._core.keyring(key.secret, others), "change": encode(change)}
+        return self._core.write(records, state.unchanged())
+
+    def _me(self) -> Master:
+        return Master(self._name, 0 if self._on_etcd else self._store.standing()["member"], True)
+
+    def _masters(self) -> list[Master]:
+        members = self._store.members()[1]
+        if not self._on_etcd:
+            return [Master(each["name"], each["id"], each["heard"]) for each in members]
+        running = {each["name"] for each in members}
+        return [Master(name, 0, name in running) for name in sorted({*running, *self._master_nodes()})]
+
+    def _master_nodes(self) -> list[str]:
+        """etcd lists only the masters that are running. Those that are down still have their Node."""
+        if self._local is None:
+            raise OSError("the server is starting")
+        nodes = self._local.request("list", "", "v1", "nodes", query={"labelSelector": _MASTER_LABEL})["items"]
+        return [node["metadata"]["name"] for node in nodes]
+
+    def _run(self) -> None:
+        logged = ""
+        while not self._stopped.is_set():
+            try:
+                busy, problem = self._step()
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
+                busy, problem = True, str(error)
+            if problem and problem != logged and not self._stopped.is_set():
+                log.warning("the encryption of Secrets cannot proceed", extra={"error": problem})
+            logged = problem
+            self._core.wait(_BUSY_SECONDS if busy else _IDLE_SECONDS)
+
+    def _step(self) -> tuple[bool, str]:
+        """Do what is due. Returns whether more is to come, and what has failed."""
+        for secret in self._shared_keys():  # they can be replaced while the server runs
+            self._core.add_key(secret)
+        if not self._state().key:
+            return False, ""
+        try:
+            state = self._current_state()
+        except OSError:
+            return True, ""  # nobody leads, which others report
+        before = state.report(self._me())
+        report = replace(before, problem="")
+        try:
+            with self._file_lock:
+                self._file.make_current(self._key(state.key))
+            report = replace(report, key=state.key)
+            if state.rewritten and state.change.purge and report.purged != state.keyring:
+                report = self._purge(state, report)
+            report = replace(report, plain_copies=self._plain_copies(report.clean_since))
+        except (KubeFileError, OSError) as error:
+            report = replace(report, problem=str(error))
+        try:
+            if not state.change.finished and self._store.standing()["leads"]:
+                self._lead(state)
+        except OSError as error:
+            report = replace(report, problem=report.problem or str(error))
+        if report != before:
+            self._core.write({f"masters/{self._name}": encode(report)}, {})
+        return not state.change.finished or bool(report.problem), report.problem
+
+    def _purge(self, state: State, report: Report) -> Report:
+        if self._stopped.wait(_GRACE_SECONDS):
+            return report
+        self._store.purge(state.revision("rewritten"))
+        if state.change.was_plain and not report.clean_since:
+            for path in self._find(_TEMPORARY_COPIES):
+                if path.is_dir():
+                    shutil.rmtree(path)
+                else:
+                    path.unlink(missing_ok=True)
+            report = replace(report, clean_since=time.time())
+        return replace(report, purged=state.keyring)
+
+    def _plain_copies(self, before: float) -> list[str]:
+        return [str(path) for path in self._find(_KEPT_COPIES) if path.stat().st_mtime < before] if before else []
+
+    def _find(self, patterns: tuple[str, ...]) -> list[Path]:
+        return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
+
+    def _lead(self, state: State) -> None:
+        """Take the leader's next step in a change. Its write wakes all masters for theirs."""
+        while not state.rewritten and self._core.rewrite(state.key, _BATCH):
+            if self._stopped.is_set() or self._state().key != state.key:
+                return
+        masters = self._masters()
+        lacking = [each for each in masters if state.report(each).key != state.key]
+        if state.handover and not lacking:
+            self._core.write({"keyring": self._core.keyring(self._key(state.key).secret, [])}, state.unchanged())
+        elif not state.rewritten:
+            # Wait for those that are about to save the key, so that one purge is enough.
+            if not any(each.responds and not state.report(each).problem for each in lacking):
+                self._core.write({"rewritten": state.keyring.encode()}, state.unchanged())
+        else:
+            pending = [each for each in masters if state.pending(each)]
+            down = [each.name for each in pending if not each.responds]
+            if (change := replace(state.change, finished=not pending, down=down)) != state.change:
+                self._core.write({"change": encode(change)}, state.unchanged())

@@ -1,0 +1,113 @@
+"""The records in which the masters coordinate a change of the key. Enabling is a change from no key.
+
+    keyring        the current key; while a master lacks it, also its handover (rust/knarr-encryption)
+    change         how far the latest change is, written by the leader
+    rewritten      the keyring for which all Secrets have the current key; history before this record is purged
+    masters/NAME   how far that master is
+
+    keyring changes -> each master saves the key -> the leader rewrites the Secrets and ends the handover
+                    -> each master purges its files -> finished
+
+If a master is down, the others purge with the handover in place, and again after it has ended. Each step follows from
+the records alone, so it is simply repeated after a crash.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, fields
+from typing import Any, TypeVar
+
+from knarr import _core
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """purge: False while the cluster has the key that it was created with. was_plain: whether it ever stored plain
+    Secrets. down: the masters that the change waits for, and that do not respond."""
+
+    purge: bool = True
+    was_plain: bool = False
+    finished: bool = False
+    down: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """member: distinguishes masters that had the same name. key: the one in its key file. purged: the keyring that it
+    has purged for. clean_since: the time of its first purge of plain Secrets. plain_copies: its files from before."""
+
+    member: int = 0
+    key: str = ""
+    purged: str = ""
+    problem: str = ""
+    clean_since: float = 0.0
+    plain_copies: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Master:
+    """responds: only the leader knows this of the others."""
+
+    name: str
+    member: int
+    responds: bool
+
+
+Record = TypeVar("Record", Change, Report)
+
+
+def encode(record: Change | Report) -> bytes:
+    return json.dumps(asdict(record)).encode()
+
+
+def decode(kind: type[Record], value: bytes) -> Record:
+    """Fields of later releases are ignored."""
+    found: dict[str, Any] = json.loads(value)
+    return kind(**{each.name: found[each.name] for each in fields(kind) if each.name in found})
+
+
+class State:
+    """The records at one revision. key: the id of the current key; "" if encryption is not enabled."""
+
+    def __init__(self, records: Mapping[str, tuple[bytes, int]]) -> None:
+        self._records = records
+        self.key, self.handover = _core.Encryption.parse_keyring(self._value("keyring", b""))
+        self.change = decode(Change, self._value("change", b"{}"))
+
+    def _value(self, name: str, default: bytes) -> bytes:
+        return self._records[name][0] if name in self._records else default
+
+    def revision(self, name: str) -> int:
+        return self._records[name][1] if name in self._records else 0
+
+    def unchanged(self) -> dict[str, int]:
+        """The condition for a write that was decided on this state."""
+        return {name: self.revision(name) for name in ("keyring", "change")}
+
+    @property
+    def keyring(self) -> str:
+        """Identifies the keyring. Its revision would not do, because that may change in a move to etcd."""
+        return f"{self.key} with handover" if self.handover else self.key
+
+    @property
+    def rewritten(self) -> bool:
+        return self._value("rewritten", b"") == self.keyring.encode()
+
+    def last_report(self, name: str) -> Report:
+        return decode(Report, self._value(f"masters/{name}", b"{}"))
+
+    def report(self, master: Master) -> Report:
+        """What this very master has reported."""
+        last = self.last_report(master.name)
+        return last if last.member == master.member else Report(master.member, clean_since=last.clean_since)
+
+    def pending(self, master: Master) -> str:
+        """What a master has not done yet; "" if nothing."""
+        report = self.report(master)
+        if report.key != self.key:
+            return "has not saved the key"
+        if self.change.purge and not (self.rewritten and report.purged == self.keyring):
+            return "has not purged the old values"
+        return ""

@@ -1,0 +1,65 @@
+"""/knarr/v1/encryption: the state of the encryption of Secrets. POST to enable or rotate begins a change, which the
+masters then carry out by themselves. For administrators, and for the command line on a master."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.client.kube_file import KubeFileError
+from knarr.errors import Conflict, StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.encryption.manager import EncryptionManager
+    from knarr.apiserver.server import ApiServer
+
+PATH = "/knarr/v1/encryption"
+
+
+@contextmanager
+def manager(server: ApiServer) -> Iterator[EncryptionManager]:
+    """The server's manager, whose errors become StatusError."""
+    if server.encryption is None:
+        raise StatusError.unavailable("this server has no directory")
+    try:
+        yield server.encryption
+    except KubeFileError as cause:
+        raise Conflict(str(cause)) from None
+    except OSError as cause:
+        raise StatusError.unavailable(str(cause)) from None
+
+
+def status(server: ApiServer, request: Request) -> Response:
+    """GET /knarr/v1/encryption"""
+    with manager(server) as encryption:
+        return answer(request, encryption.status(), protobuf=False)
+
+
+def enable(server: ApiServer, request: Request) -> Response:
+    """POST /knarr/v1/encryption/enable"""
+    reject_dry_run(request)
+    with manager(server) as encryption:
+        return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
+
+
+def rotate(server: ApiServer, request: Request) -> Response:
+    """POST /knarr/v1/encryption/rotate"""
+    reject_dry_run(request)
+    with manager(server) as encryption:
+        return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
+
+
+def keys_for_new_master(server: ApiServer) -> Object:
+    """What the response to a joining master says about encryption."""
+    with manager(server) as encryption:
+        return {"encryptionKeys": encryption.keys_for_new_master()}
+
+
+def reject_dry_run(request: Request) -> None:
+    if "dryRun" in request.query:
+        raise StatusError.bad_request("dryRun is not supported")
+
+
+ROUTES = [Route("GET", PATH, status), Route("POST", f"{PATH}/enable", enable), Route("POST", f"{PATH}/rotate", rotate)]

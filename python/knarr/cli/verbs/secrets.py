@@ -1,0 +1,62 @@
+"""knarr secrets: the encryption of Secrets at rest."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import click
+
+from knarr.cli import options
+from knarr.cluster import encryption, lifecycle
+from knarr.cluster.config import load
+
+
+@click.group()
+def command() -> None:
+    """Show or enable the encryption of Secrets at rest, or rotate its key."""
+
+
+@command.command()
+@options.data_dir
+@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+def status(data_dir: str | None, output: str | None) -> None:
+    """Show the key, the Secrets that use it, and how far each master is. The exit code is 1 if a master holds up a
+    change, or has a problem with its key file."""
+    config = load(data_dir)
+    found = encryption.status(config)
+    click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
+    if (obstacle := encryption.obstacle(config, found)) is not None:
+        raise obstacle
+
+
+@command.command()
+@options.data_dir
+def enable(data_dir: str | None) -> None:
+    """Encrypt all Secrets of a cluster from an earlier release, and remove their plain values from the masters' stores.
+    It is safe to repeat."""
+    click.echo(text(encryption.enable(load(data_dir), lifecycle.say_on_stderr)))
+
+
+@command.command()
+@options.data_dir
+def rotate(data_dir: str | None) -> None:
+    """Encrypt all Secrets with a new key. If an earlier change is not finished, wait for that one instead."""
+    click.echo(text(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
+
+
+def text(found: dict[str, Any]) -> str:
+    """The status for people."""
+    counts = found["secrets"]
+    if not found["enabled"]:
+        return f"encryption  off; run `knarr secrets enable`\nsecrets     {counts['plain']} plain"
+    lines = [
+        f"encryption  {'on' if found['finished'] else 'on, changing the key'}",
+        f"key         {found['key']} (AES-256-GCM) in {found['keyFile']}",
+        "secrets     {currentKey} with this key, {olderKeys} with older ones, {plain} plain".format_map(counts),
+    ]
+    for each in found["masters"]:
+        state = "is down" if each["down"] else each["problem"] or each["pending"] or "up to date"
+        lines.append(f"master      {each['name']}: {state}")
+        lines += [f"warning     {path} is older and may hold plain Secrets: delete it" for path in each["plainCopies"]]
+    return "\n".join(lines)

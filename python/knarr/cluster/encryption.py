@@ -1,0 +1,162 @@
+"""`knarr secrets`, and the key file in starts, joins and backups. The masters themselves carry out a change of the key
+(apiserver/encryption); the commands only begin it and wait."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from knarr.client import encryption_file
+from knarr.client.encryption_file import KeyFile
+from knarr.client.errors import ApiError
+from knarr.client.kube_file import KubeFileError
+from knarr.cluster.config import Config
+from knarr.cluster.health import call, failing_as
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.paths import make_directory
+
+PATH = "/knarr/v1/encryption"
+STEP_SECONDS_MAX = 600.0  # without progress; a purge takes as long as a snapshot
+OBSTACLE_SECONDS_MAX = 5.0  # the masters retry every second, and a new leader first takes the others for down
+CONTINUES = "the masters continue by themselves; `knarr secrets status` shows how far they are"
+ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
+Say = Callable[[str], None]
+Status = dict[str, Any]
+
+
+def key_file(config: Config) -> KeyFile:
+    return KeyFile(config.paths.pki, config.encryption_provider_config)
+
+
+@contextmanager
+def reporting_file_errors() -> Iterator[None]:
+    try:
+        yield
+    except KubeFileError as cause:
+        raise Refusal(str(cause), encryption_file.HINT) from None
+
+
+def check_key_file(config: Config) -> None:
+    """Report a missing, malformed or wrong key file before anything is changed. Raises Refusal."""
+    if not config.master:
+        if config.encryption_provider_config is not None:
+            raise Refusal("--encryption-provider-config is for masters", "leave it out")
+        return
+    file = key_file(config)
+    with reporting_file_errors():
+        file.load()
+    check_directory(config)
+
+
+def check_directory(config: Config) -> None:
+    """The directory is never created, because it may be a mount that is absent. Raises Refusal."""
+    directory = key_file(config).path.parent
+    if directory != config.paths.pki and not directory.is_dir():
+        raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")
+
+
+def backup_keys(config: Config) -> bytes | None:
+    """The key file for a backup, if there is one. Call this after saving the store. Raises Refusal, OSError."""
+    with reporting_file_errors():
+        keys = key_file(config).load()
+    return encryption_file.render(keys) if keys else None
+
+
+def restore_keys(config: Config, content: bytes) -> None:
+    """Add the keys of a backup or of another master to this host's key file. Raises Refusal, OSError."""
+    check_directory(config)
+    make_directory(config.paths.pki, 0o700)
+    file = key_file(config)
+    # beside the key file, so that the keys never touch another disk
+    with reporting_file_errors(), tempfile.NamedTemporaryFile(dir=file.path.resolve().parent, prefix=".keys-") as copy:
+        copy.write(content)
+        copy.flush()
+        file.add(encryption_file.read(Path(copy.name)))
+
+
+def status(config: Config) -> Status:
+    """The response of GET /knarr/v1/encryption. Raises Refusal."""
+    require_master(config)
+    with failing_as("cannot read the state of the encryption"):
+        return call(config, "GET", PATH)
+
+
+def require_master(config: Config) -> None:
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+
+
+def enable(config: Config, say: Say) -> Status:
+    """Encrypt all Secrets, and wait until no master has a plain one. Raises Refusal."""
+    require_master(config)
+    with failing_as("cannot enable encryption", "see docs/encryption.md"):
+        call(config, "POST", f"{PATH}/enable", {})
+    return await_finished(config, say)
+
+
+def rotate(config: Config, say: Say) -> Status:
+    """Change the key, or wait for a change that is not finished. Raises Refusal."""
+    if not status(config)["enabled"]:
+        raise Refusal("Secrets are not encrypted", "run `knarr secrets enable`")
+    with failing_as("cannot rotate the key", "see docs/encryption.md"):
+        if not call(config, "POST", f"{PATH}/rotate", {})["begun"]:
+            say("continuing the change that began earlier; run the command again for another key")
+    return await_finished(config, say)
+
+
+def await_finished(config: Config, say: Say) -> Status:
+    found: Status = {}
+    deadline, patience = Deadline(STEP_SECONDS_MAX), Deadline(OBSTACLE_SECONDS_MAX)
+
+    def pending() -> str:
+        try:
+            found.update(call(config, "GET", PATH))
+        except ApiError as error:
+            if error.code != 503:
+                raise Refusal(error.message, CONTINUES) from None
+            return error.message
+        except Refusal as refusal:
+            raise Refusal(refusal.message, CONTINUES) from None
+        if found["finished"]:
+            return ""
+        cause, refusal_due = remaining(found), obstacle(config, found)
+        deadline.progress(cause)
+        patience.progress((cause, refusal_due and refusal_due.message))
+        # Masters that are neither down nor failing still make progress.
+        working = any(each["pending"] and not each["down"] and not each["problem"] for each in found["masters"])
+        failing = any(each["problem"] for each in found["masters"])
+        if refusal_due is not None and (failing or not working) and patience.expired():
+            raise refusal_due
+        return cause
+
+    wait_until("the masters", pending, deadline, CONTINUES, say)
+    if config.store:
+        say(ETCD_NOTE)
+    return found
+
+
+def remaining(found: Status) -> str:
+    """What an unfinished change waits for."""
+    if stale := found["secrets"]["olderKeys"] + found["secrets"]["plain"]:
+        return f"{stale} Secrets are to be rewritten"
+    pending = [f"{each['name']} {each['pending']}" for each in found["masters"] if each["pending"]]
+    return "; ".join(pending) or "the leader has not confirmed it"
+
+
+def obstacle(config: Config, found: Status) -> Refusal | None:
+    """What needs an administrator, if anything."""
+    for each in found["masters"]:
+        if each["down"]:
+            remove = f"kubectl delete node {each['name']}" if config.store else f"knarr member remove {each['name']}"
+            return Refusal(
+                f"the change to key {found['key']} is not finished: master {each['name']} is down",
+                f"start it, or remove it with `{remove}`; the change then finishes by itself",
+            )
+        if each["problem"]:
+            return Refusal(f"master {each['name']}: {each['problem']}", f"correct that; {CONTINUES}")
+    return None

@@ -1,0 +1,122 @@
+"""Goal: enabling and rotating lose nothing and leave no old value, whatever dies or is down meanwhile. Method: real
+stores without API servers (members.py), whose files are searched."""
+
+from __future__ import annotations
+
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from clusters import ROOT, eventually, free_port, run
+from knarr import _core
+from knarr.apiserver.encryption import manager
+from knarr.errors import Conflict, OpenError
+
+from .files import holders
+from .members import Member
+
+PLAIN = b"a plain password"
+SECRETS = {f"default/s{number}": PLAIN + b" %d" % number for number in range(100)}
+
+
+@pytest.fixture(autouse=True)
+def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager, "_GRACE_SECONDS", 0)
+    monkeypatch.setattr(manager, "_BUSY_SECONDS", 0.05)
+
+
+def fill(member: Member) -> None:
+    for name, value in (*SECRETS.items(), ("default/deleted", PLAIN), ("default/deleted", None)):
+        member.put(name, value)
+
+
+def encrypted_with(key: str) -> bytes:
+    return f"k8s:enc:aesgcm:v1:{key}:".encode()
+
+
+def test_kill_9_after_every_step_loses_nothing(tmp_path: Path) -> None:
+    member = Member(tmp_path / "data").open()
+    fill(member)
+    member.store.save(tmp_path / "saved")
+    member.put("default/s0", SECRETS["default/s0"])
+    member.stop()
+    assert [Path(each).suffix for each in holders(member.directory, PLAIN)] == [".seg", ".snap"]
+    key, old = "", PLAIN
+    for change in ("enable", "rotate"):
+        command = (sys.executable, "-m", "encryption.members", member.directory, change, key)
+        for _ in range(20):
+            if (done := run(*command, PYTHONPATH=str(ROOT / "tests"))).code != -signal.SIGKILL:
+                break
+        assert done.code == 0, done.err
+        steps = (tmp_path / f"{change}.steps").read_text()
+        for step in ("encryption-config.yaml", "encryption-key.id", "'keyring'", "rewrite", "'rewritten'", "purge"):
+            assert step in steps
+        found = member.open().manager.status()
+        assert member.secrets() == SECRETS
+        member.stop()
+        assert found["secrets"] == {"currentKey": len(SECRETS), "olderKeys": 0, "plain": 0}
+        assert found["key"] == member.file.load()[0].id != key
+        assert holders(member.directory, old) == []
+        key, old = found["key"], encrypted_with(found["key"])
+
+
+@pytest.fixture
+def group(tmp_path: Path) -> Iterator[list[Member]]:
+    """Three masters; the first has the feature level of release 5ec7ced."""
+    port = free_port("127.0.0.1")
+    members = [Member(tmp_path / "m0", f"127.0.0.1:{port}").start(4)]
+    try:
+        for number in (1, 2):
+            name, address = f"m{number}", f"127.0.0.1:{port + number}"
+            members.append(Member(tmp_path / name, address, members[0].store.add_member(name, address)).start())
+        eventually(lambda: all(each["voter"] for each in members[0].store.members()[1]))
+        yield members
+    finally:
+        for member in members:
+            member.stop()
+
+
+def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
+    first, second, third = group
+    fill(first)
+    with pytest.raises(Conflict, match="older version"):
+        second.manager.enable()
+    first.stop()
+    first.start()
+    eventually(lambda: second.store.standing()["level"] == manager.LEVEL)
+    assert second.manager.enable()
+    old = second.finished()["key"]
+    assert [holders(each.directory, PLAIN) for each in group] == [[], [], []]
+
+    third.stop()
+    eventually(lambda: first.store.standing()["serves"] and first.manager.status())
+    assert first.manager.rotate()
+
+    def waits_only_for_third() -> bool:
+        masters = first.manager.status()["masters"]
+        return [(each["name"], each["down"]) for each in masters if each["pending"]] == [("m2", True)]
+
+    eventually(waits_only_for_third)
+    assert not second.manager.rotate()
+    first.put("default/late", b"written meanwhile")
+    third.start()
+    new = third.finished()["key"]
+    assert third.secrets() == SECRETS | {"default/late": b"written meanwhile"}
+    for each in group:
+        assert [key.id for key in each.file.load()] == [new, old]
+        assert holders(each.directory, encrypted_with(old)) == []  # so the new key is not there for the old one either
+
+
+def test_the_store_itself_reveals_a_missing_key(tmp_path: Path) -> None:
+    member = Member(tmp_path).start()
+    fill(member)
+    assert member.manager.enable()
+    key = member.finished()["key"]
+    member.stop()
+    for file in member.pki.glob("encryption-*"):
+        file.unlink()
+    with pytest.raises(OpenError, match=f"encrypted with key {key}, but .* is missing"):
+        member.open()
+    _core.Store.open(member.options.store_dir).close()  # it was released
