@@ -106,7 +106,8 @@ class Choice:
             return [f"{OUTSIDE} {outside}", f"goto {replace(self, here=None).name}"]
         pick = "pick_node" if self.node_port else "pick"
         flag = f"meta mark set meta mark | {MASQUERADE:#x}"
-        masquerade = {FIRST: [f"{OUTSIDE} {flag}"], FIRST_EXTERNAL: [flag], FIRST_LOCAL: []}[self.first]
+        # Also what the node sends: its source is that of the default route, which other nodes may not reach.
+        masquerade = {FIRST: [f"ip saddr != @cluster {flag}"], FIRST_EXTERNAL: [flag], FIRST_LOCAL: []}[self.first]
         number = f"numgen random mod {self.count} offset {self.first}" if self.count > 1 else self.first
         draw = f"{NUMBER} set {number}"
         if not self.affinity:

@@ -290,7 +290,7 @@ def test_commands_delete_before_they_add() -> None:
     )
     assert commands_of(changes) == [
         "add chain ip knarr of_2",
-        f"add rule ip knarr of_2 {OUTSIDE} meta mark set meta mark | 0x4000",
+        "add rule ip knarr of_2 ip saddr != @cluster meta mark set meta mark | 0x4000",
         "add rule ip knarr of_2 meta priority set numgen random mod 2 offset 7012352",
         "add rule ip knarr of_2 goto pick",
         "delete element ip knarr services { a }",
