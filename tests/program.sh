@@ -5,8 +5,8 @@
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
 #   e2e.test, ginkgo, agnhost, nonewprivs, sample-apiserver
 #       the conformance suite and the programs in its images; always built from the Go module
-#   metrics-server
-#       an aggregated API server; always built from the Go module
+#   metrics-server, coredns
+#       an aggregated API server, and the DNS server of Kubernetes; always built from the Go module
 #   victoria-logs, fluentforward
 #       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
 #   csi-mock, csi-lib, csi-node-driver-registrar
@@ -38,6 +38,7 @@ ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
 agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
 sample-apiserver) go_package=k8s.io/$name ;;
 metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
+coredns) module=github.com/coredns/coredns go_package=. ;;
 victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
 fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
 csi-mock) go_package=. ;;
@@ -53,6 +54,7 @@ case $name in
 etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
 kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
 metrics-server) project=$name version=${2:-0.8.1} ;;
+coredns) project=$name version=${2:-1.12.1} ;;
 victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 csi-lib) project=$name version=${2:-0.12.0} ;;
@@ -106,7 +108,7 @@ from_go_module() {
     fi
     if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
     # Nothing measures these programs, and they compile faster without optimization.
-    case $project:$conda_package in kubernetes: | metrics-server:) set -- "$@" -gcflags 'all=-N -l -dwarf=false' ;; esac
+    case $project:$conda_package in kubernetes: | metrics-server: | coredns:) set -- "$@" -gcflags 'all=-N -l -dwarf=false' ;; esac
     "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }

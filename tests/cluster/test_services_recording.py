@@ -1,0 +1,13 @@
+"""Goal: connections to Services go where kube-proxy sends them, and DNS responds as CoreDNS does. Method:
+`sh tests/services.sh --record` has run both. The node's network gets the written cases and some generated ones in the
+same namespaces, and may differ only as tests/services/kept.py says."""
+
+from tests.services.cases import GENERATED, all_cases
+from tests.services.run import differences, recorded, run_side
+
+
+def test_services_and_dns_behave_as_with_kube_proxy_and_coredns(tmp_path):
+    names = list(all_cases())[GENERATED - 10 :]
+    observed = run_side("knarr", names, tmp_path)
+    assert observed.keys() == {*names, "whole node", "whole zone"}
+    assert list(differences(recorded(), observed)) == []
