@@ -25,6 +25,8 @@ ROUNDS = 50
 IDLE_SECONDS = 0.5
 DROPPED, REJECTED = "dropped", "rejected"
 RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+_SOURCE_PORTS = {client: iter(range(11000, 30000)) for client in CLIENTS}
+"""Each is used once: a datagram from the port of an earlier flow would continue that flow."""
 
 
 class Probe(NamedTuple):
@@ -43,6 +45,9 @@ def open_sockets(probes: list[Probe]) -> dict[Probe, socket.socket]:
     for client in CLIENTS:
         own = [probe for probe in probes if probe.client == client]
         opened |= zip(own, hosts.open_sockets(client, [probe.protocol for probe in own]), strict=True)
+    for probe, each in opened.items():
+        if probe.protocol == "UDP":
+            each.bind(("", next(_SOURCE_PORTS[probe.client])))
     return opened
 
 
