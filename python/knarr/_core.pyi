@@ -321,6 +321,10 @@ class Gateway:
         """Use another certificate (PEM) for connections to kubelets. Raises ValueError; then the old one stays in
         use."""
 
+    def set_keys(self, client_ca: bytes, token_signing_key: bytes, token_keys: Sequence[bytes]) -> None:
+        """Replace the constructor's arguments of these names. Certificates and tokens that are no longer valid stop
+        working on open connections too. Raises ValueError."""
+
     def set_ready(self, name: str, passed: bool) -> None:
         """Set a named check of /readyz."""
 
@@ -515,7 +519,10 @@ class NodeServer:
         """The port it listens on; 0 before `start`."""
 
     def reload_certificate(self) -> None:
-        """Reload the certificate's files. Raises OSError, ValueError; then the old certificate stays in use."""
+        """Reload the files of the certificate and of the clients' CA. Raises OSError, ValueError."""
+
+    def revoke(self, host: str, valid_from: int) -> None:
+        """Reject the certificates of a host that joined before `valid_from` (seconds since the epoch)."""
 
     def stop(self) -> None:
         """Stop serving. Open streams are closed after a second."""
@@ -564,9 +571,10 @@ class Dns:
 @final
 class Forwarder:
     """Forwards connections on this host to a master that is ready, and closes them when it must switch to another one.
-    ca: PEM. own: ADDRESS:PORT of the master on this host, which is preferred. Raises ValueError."""
+    ca: PEM. own: ADDRESS:PORT of the master on this host, which is preferred. ca_file: where `ca` came from; it is read
+    again for each connection. Raises ValueError."""
 
-    def __new__(cls, ca: bytes, own: str = "") -> Forwarder: ...
+    def __new__(cls, ca: bytes, own: str = "", ca_file: str | PathLike[str] | None = None) -> Forwarder: ...
     def serve(self, host: str, port: int) -> int:
         """Listen until the object is deleted. port 0: any free port. Returns the port. Raises OSError."""
 
@@ -616,6 +624,7 @@ class Transport:
         proxy: str = ...,
         user_agent: str = ...,
         headers: Sequence[tuple[str, str]] = ...,
+        ca_file: str = ...,
     ) -> Transport: ...
     def set_token(self, token: str) -> None: ...
     def close(self) -> None: ...

@@ -12,6 +12,8 @@ pub struct Config {
     pub servers: Vec<String>,
     /// Empty: the system's.
     pub ca: Vec<u8>,
+    /// The file that `ca` came from, which is read again for each connection; empty: none.
+    pub ca_file: String,
     pub certificate: Vec<u8>,
     pub key: Vec<u8>,
     pub login: Login,

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use knarr_tls::{ServerVerifier, certified_key};
-use rustls::client::ResolvesClientCert;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{CipherSuite, ClientConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 
+use crate::config::Login;
 use crate::{Config, Error};
 
 fn provider() -> Arc<CryptoProvider> {
@@ -89,7 +90,8 @@ fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
     if trusted.is_empty() {
         return Err(Error::Config("certificate-authority contains no PEM certificate".to_owned()));
     }
-    ServerVerifier::trusting(trusted).map_err(|error| wrong(error.to_string()))
+    let verifier = ServerVerifier::trusting(trusted).map_err(|error| wrong(error.to_string()))?;
+    Ok(if config.ca_file.is_empty() { verifier } else { verifier.following(config.ca_file.clone().into()) })
 }
 
 /// The settings for HTTP (h2 preferred), and those for connections that are upgraded, which HTTP/2 cannot.
@@ -99,6 +101,10 @@ pub fn configs(config: &Config, shown: Arc<Shown>) -> Result<(Arc<ClientConfig>,
         .map_err(|error| Error::Config(error.to_string()))?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier(config)?));
     let mut plain = builder.with_client_cert_resolver(shown);
+    if matches!(config.login, Login::Certificate { .. } | Login::Exec(_)) {
+        // A resumed session would keep the certificate that it began with.
+        plain.resumption = Resumption::disabled();
+    }
     let mut multiplexed = plain.clone();
     plain.alpn_protocols = vec![b"http/1.1".to_vec()];
     multiplexed.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

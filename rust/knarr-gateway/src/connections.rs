@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::clients::{Usage, files_max, host};
+use crate::severable::Tether;
 
 /// A cluster of 130,000 nodes with three masters, twice over.
 const CONNECTIONS_MAX: usize = 100_000;
@@ -134,6 +135,10 @@ impl Connections {
         }
     }
 
+    pub(crate) fn list(&self) -> Vec<Arc<Connection>> {
+        self.0.lock().open.iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
     fn insert(&self, state: &mut State, host: IpAddr, opened: Instant) -> Open {
         state.count += 1;
         let connection = Arc::new(Connection {
@@ -144,6 +149,7 @@ impl Connections {
             requests: AtomicU32::new(0),
             task: OnceLock::new(),
             owner: OnceLock::new(),
+            tether: Arc::default(),
         });
         let of_host = state.anonymous.entry(host).or_default();
         let rank = if *of_host < ANONYMOUS_PER_ADDRESS { Rank::Anonymous } else { Rank::Surplus };
@@ -163,6 +169,7 @@ pub struct Connection {
     task: OnceLock<AbortHandle>,
     /// Set by the first authenticated request. It counts the connection for a client that has limits.
     owner: OnceLock<Option<Usage>>,
+    pub(crate) tether: Arc<Tether>,
 }
 
 impl std::fmt::Debug for Connection {

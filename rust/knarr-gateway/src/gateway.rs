@@ -101,7 +101,8 @@ pub struct Gateway {
     pub machinery: Arc<Machinery>,
     pub authorizer: Arc<Authorizer>,
     pub tokens: Tokens,
-    pub signer: Signer,
+    /// Replaced when the key is rotated.
+    pub signer: ArcSwap<Signer>,
     pub metrics: Metrics,
     pub statics: Statics,
     pub cold: ColdRoutes,
@@ -166,6 +167,8 @@ impl Gateway {
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
+        let tokens = Tokens::new(config.issuer, config.audiences, keys);
+        tokens.revocations.follow(&**machinery.store()).map_err(SetupError::Store)?;
         let audit = match config.audit_log {
             Some(path) => Some(Audit::open(&path).map_err(|error| SetupError::Audit(path, error))?),
             None => None,
@@ -176,8 +179,8 @@ impl Gateway {
             aggregator,
             machinery,
             authorizer,
-            tokens: Tokens::new(config.issuer, config.audiences, keys),
-            signer: config.signer,
+            tokens,
+            signer: ArcSwap::from_pointee(config.signer),
             metrics: Metrics::default(),
             statics: Statics::default(),
             cold: ColdRoutes::default(),
@@ -207,12 +210,13 @@ impl Gateway {
     ) -> std::io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         self.machinery.set_webhooks(Arc::new(Caller::new(&self.machinery)));
+        let revocations = self.tokens.revocations.clone();
         let gateway = self;
         let handler: listen::Handler = Arc::new(move |peer, request| {
             let gateway = gateway.clone();
             Box::pin(async move { gateway.answer(peer, request).await })
         });
-        listen::serve(listener, tls, handler, stop, STOP_GRACE).await;
+        listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
         Ok(())
     }
 

@@ -49,6 +49,7 @@ pub mod request_info;
 mod review;
 mod route;
 mod serve;
+mod severable;
 mod shares;
 mod signing_requests;
 pub mod statics;

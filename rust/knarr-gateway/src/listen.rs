@@ -12,15 +12,18 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use knarr_base::{BoxFuture, User};
+use rustls::pki_types::CertificateDer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
+use crate::authn::revocation::{Credential, Revocations};
 use crate::authn::x509;
 use crate::connections::{self, Connection, Connections, Open, StreamGuard};
 use crate::gathering::{Company, Gathering};
 use crate::log;
 use crate::reply::Reply;
+use crate::severable::{self, Severable, Tether};
 use crate::tls::ServerTls;
 
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
@@ -51,7 +54,26 @@ pub enum PeerCertificate {
     User {
         user: Arc<User>,
         not_after: i64,
+        credential: Credential,
     },
+}
+
+impl PeerCertificate {
+    fn verified(chain: &[CertificateDer<'_>], tls: &ServerTls, revocations: &Revocations) -> Option<Self> {
+        let issuer = tls.issuer_of(chain)?;
+        let x509::Subject { mut user, not_after, host } = x509::subject(chain.first()?)?;
+        user.groups.push("system:authenticated".to_owned());
+        let holder = host.map(|(name, since)| revocations.holder(&name, since));
+        Some(Self::User { user: Arc::new(user), not_after, credential: Credential { issuer, holder } })
+    }
+
+    /// Its user, if it is still valid: a connection may outlive its certificate. `now`: seconds since the epoch.
+    pub fn user(&self, now: i64) -> Option<&Arc<User>> {
+        match self {
+            Self::User { user, not_after, credential } if now <= *not_after && !credential.is_revoked() => Some(user),
+            _ => None,
+        }
+    }
 }
 
 /// The other end of a connection.
@@ -81,12 +103,13 @@ pub fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<ServerTls>,
+    revocations: Arc<Revocations>,
     handler: Handler,
     mut stop: watch::Receiver<bool>,
     grace: Duration,
 ) {
-    let acceptor = TlsAcceptor::from(tls.config.clone());
     let all = Connections::default();
+    let sweeping = tokio::spawn(severable::sweep(all.clone(), [tls.changes(), revocations.changes()]));
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {
@@ -103,14 +126,15 @@ pub async fn serve(
             }
         };
         let Some(open) = all.admit(address.ip(), connections::capacity()).await else { continue };
-        let (acceptor, tls, handler, stop) = (acceptor.clone(), tls.clone(), handler.clone(), stop.clone());
+        let (tls, revocations, handler, stop) = (tls.clone(), revocations.clone(), handler.clone(), stop.clone());
         let (counted, drained) = (open.0.clone(), drained.clone());
         let task = tokio::spawn(async move {
             let _drained = drained;
-            connection((tcp, open), address, acceptor, tls, handler, stop, grace).await;
+            connection((tcp, open), address, tls, revocations, handler, stop, grace).await;
         });
         counted.served_by(task.abort_handle());
     }
+    sweeping.abort();
     drop(drained);
     drop(listener);
     // The channel closes when the last connection has dropped its sender.
@@ -140,8 +164,8 @@ pub(crate) fn keep_alive(tcp: &TcpStream) {
 async fn connection(
     (tcp, open): (TcpStream, Open),
     address: SocketAddr,
-    acceptor: TlsAcceptor,
     tls: Arc<ServerTls>,
+    revocations: Arc<Revocations>,
     handler: Handler,
     stop: watch::Receiver<bool>,
     grace: Duration,
@@ -149,19 +173,17 @@ async fn connection(
     // A failure does not matter here: the connection then works without these options.
     let _ = tcp.set_nodelay(true);
     keep_alive(&tcp);
+    let acceptor = TlsAcceptor::from(tls.config());
     let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await else { return };
     let session = stream.get_ref().1;
     let certificate = match session.peer_certificates() {
         None | Some([]) => PeerCertificate::None,
-        Some(chain) if tls.clients.verify(chain) => match chain.first().and_then(|leaf| x509::user(leaf)) {
-            Some((mut user, not_after)) => {
-                user.groups.push("system:authenticated".to_owned());
-                PeerCertificate::User { user: Arc::new(user), not_after }
-            }
-            None => PeerCertificate::Invalid,
-        },
-        Some(_) => PeerCertificate::Invalid,
+        Some(chain) => PeerCertificate::verified(chain, &tls, &revocations).unwrap_or(PeerCertificate::Invalid),
     };
+    let tether = open.0.tether.clone();
+    if let PeerCertificate::User { credential, .. } = &certificate {
+        tether.add(credential);
+    }
     let h2 = session.alpn_protocol() == Some(b"h2");
     let (turn, company) = (TURNS.fetch_add(1, Ordering::Relaxed), Company::default());
     let peer = Arc::new(Peer { address, certificate, turn, company: company.clone(), connection: open.0.clone() });
@@ -178,7 +200,7 @@ async fn connection(
             Ok::<_, std::convert::Infallible>(answer)
         }
     });
-    let io = TokioIo::new(Gathering::new(stream, company, open));
+    let io = TokioIo::new(Gathering::new(Severable { stream, tether: tether.clone() }, company, open));
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
@@ -188,21 +210,22 @@ async fn connection(
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .max_header_list_size(HEADER_BYTES_MAX);
         let connection = builder.serve_connection(io, service);
-        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, grace).await;
+        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
     } else {
         let mut builder = hyper::server::conn::http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(SEND_BUFFER_BYTES);
         let connection = builder.serve_connection(io, service).with_upgrades();
-        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, grace).await;
+        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
     }
 }
 
-/// Drives a connection. When the server stops, it asks the connection to end within `grace`. Errors of a connection are
-/// the client's affair.
+/// Drives a connection. When the server stops or a credential is revoked, it asks the connection to end within `grace`.
+/// Errors of a connection are the client's affair.
 async fn until_stopped<C, E>(
     connection: C,
     shut_down: impl FnOnce(std::pin::Pin<&mut C>),
     mut stop: watch::Receiver<bool>,
+    tether: &Tether,
     grace: Duration,
 ) where
     C: Future<Output = Result<(), E>>,
@@ -211,6 +234,7 @@ async fn until_stopped<C, E>(
     let stopped = tokio::select! {
         _ = &mut connection => false,
         _ = stop.wait_for(|stop| *stop) => true,
+        () = tether.ending() => true,
     };
     if stopped {
         shut_down(connection.as_mut());

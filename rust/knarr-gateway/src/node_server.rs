@@ -22,6 +22,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use x509_parser::time::ASN1Time;
 
+use crate::authn::revocation::Revocations;
 use crate::body::{BodyError, ReplyBody};
 use crate::cold::{ColdReply, ColdRequest};
 use crate::listen::{self, Peer, PeerCertificate};
@@ -56,6 +57,7 @@ pub enum NodeReply {
 /// A node's server.
 pub struct NodeServer {
     pub handler: Arc<dyn NodeHandler>,
+    pub revocations: Arc<Revocations>,
 }
 
 impl NodeServer {
@@ -67,19 +69,19 @@ impl NodeServer {
         stop: watch::Receiver<bool>,
     ) -> std::io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(listener)?;
+        let revocations = self.revocations.clone();
         let handler: listen::Handler = Arc::new(move |peer, request| {
             let server = self.clone();
             Box::pin(async move { server.answer(peer, request).await })
         });
-        listen::serve(listener, tls, handler, stop, STOP_GRACE).await;
+        listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
         Ok(())
     }
 
     async fn answer(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
-        let user = match &peer.certificate {
-            // A connection may outlive its certificate.
-            PeerCertificate::User { user, not_after } if ASN1Time::now().timestamp() <= *not_after => user.clone(),
-            PeerCertificate::None if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
+        let user = match (peer.certificate.user(ASN1Time::now().timestamp()), &peer.certificate) {
+            (Some(user), _) => user.clone(),
+            (None, PeerCertificate::None) if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
                 name: "system:anonymous".to_owned(),
                 groups: vec!["system:unauthenticated".to_owned()],
                 ..User::default()

@@ -1,10 +1,11 @@
-//! TLS: the server's certificate (replaceable while it serves), optional client certificates, and client connections to
-//! kubelets.
+//! TLS: the server's certificate and the CAs of its clients, both replaceable while it serves, and client connections
+//! to kubelets.
 //!
 //! The crypto provider (ring) is passed explicitly everywhere, because rustls panics if it has to choose between two
 //! providers in one process.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -16,6 +17,9 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
 use rustls_pki_types::pem::PemObject;
+use tokio::sync::watch;
+
+use crate::authn::revocation::Issuer;
 
 /// Certificates or keys are not usable: which ones and why, on one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,11 +75,52 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
+/// One CA of clients.
+struct Authority {
+    certificate: CertificateDer<'static>,
+    verifier: ClientVerifier,
+    issuer: Issuer,
+}
+
+/// The CAs of clients, and the settings that name them in a handshake.
+struct Clients {
+    authorities: Vec<Authority>,
+    config: Arc<ServerConfig>,
+}
+
+impl Clients {
+    /// `known`: the CAs until now. What they have verified stays valid if they are in `client_ca`.
+    fn new(
+        client_ca: &[u8],
+        known: &[Authority],
+        ours: Arc<Certificate>,
+        alpn: Vec<Vec<u8>>,
+    ) -> Result<Self, TlsError> {
+        let verifier = |list| ClientVerifier::new(list).map_err(|error| TlsError(format!("client CA: {error}")));
+        let all = certificates(client_ca, "client CA")?;
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsError(error.to_string()))?
+            .with_client_cert_verifier(Arc::new(verifier(all.clone())?))
+            .with_cert_resolver(ours);
+        config.alpn_protocols = alpn;
+        // Send one session ticket; the default of two costs a write that none of our clients needs.
+        config.send_tls13_tickets = 1;
+        let mut authorities = Vec::new();
+        for certificate in all {
+            let same = known.iter().find(|known| known.certificate == certificate);
+            let issuer = same.map(|same| same.issuer.clone()).unwrap_or_default();
+            authorities.push(Authority { verifier: verifier(vec![certificate.clone()])?, certificate, issuer });
+        }
+        Ok(Self { authorities, config: Arc::new(config) })
+    }
+}
+
 /// A server's TLS settings, all in PEM.
 pub struct ServerTls {
-    pub config: Arc<ServerConfig>,
     pub certificate: Arc<Certificate>,
-    pub clients: Arc<ClientVerifier>,
+    clients: ArcSwap<Clients>,
+    changed: watch::Sender<()>,
 }
 
 impl ServerTls {
@@ -83,17 +128,36 @@ impl ServerTls {
     pub fn new(certificate: &[u8], key: &[u8], client_ca: &[u8], alpn: &[&[u8]]) -> Result<Self, TlsError> {
         let certificate =
             Arc::new(Certificate(ArcSwap::from_pointee(certified_key(certificate, key, "serving certificate")?)));
-        let clients = ClientVerifier::new(certificates(client_ca, "client CA")?);
-        let clients = Arc::new(clients.map_err(|error| TlsError(format!("client CA: {error}")))?);
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| TlsError(error.to_string()))?
-            .with_client_cert_verifier(clients.clone())
-            .with_cert_resolver(certificate.clone());
-        config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        // Send one session ticket; the default of two costs a write that none of our clients needs.
-        config.send_tls13_tickets = 1;
-        Ok(Self { config: Arc::new(config), certificate, clients })
+        let alpn = alpn.iter().map(|protocol| protocol.to_vec()).collect();
+        let clients = ArcSwap::from_pointee(Clients::new(client_ca, &[], certificate.clone(), alpn)?);
+        Ok(Self { certificate, clients, changed: watch::Sender::new(()) })
+    }
+
+    /// Trusts these CAs from now on. The clients of the others lose their access, also on open connections. After an
+    /// error nothing has changed.
+    pub fn set_client_ca(&self, client_ca: &[u8]) -> Result<(), TlsError> {
+        let before = self.clients.load_full();
+        let alpn = before.config.alpn_protocols.clone();
+        let now = Arc::new(Clients::new(client_ca, &before.authorities, self.certificate.clone(), alpn)?);
+        self.clients.store(now.clone());
+        let is_kept = |known: &Authority| now.authorities.iter().any(|kept| kept.certificate == known.certificate);
+        before.authorities.iter().filter(|known| !is_kept(known)).for_each(|known| known.issuer.retire());
+        self.changed.send_replace(());
+        Ok(())
+    }
+
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        self.clients.load().config.clone()
+    }
+
+    /// The CA under which a client's chain is valid.
+    pub(crate) fn issuer_of(&self, chain: &[CertificateDer<'_>]) -> Option<Issuer> {
+        let clients = self.clients.load();
+        clients.authorities.iter().find(|each| each.verifier.verify(chain)).map(|each| each.issuer.clone())
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 }
 
@@ -113,6 +177,11 @@ pub fn unverified() -> Result<Arc<ClientConfig>, TlsError> {
 pub fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
     Ok(Arc::new(client(verifier)?.with_no_client_auth()))
+}
+
+/// Like [`trusting`], and the CAs are those that `file` has at each connection.
+pub fn following(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(client(verifier(ca, "CA")?.following(file))?.with_no_client_auth()))
 }
 
 /// Settings for connections to aggregated API servers. ca: as for [`trusting`]; None accepts any certificate.

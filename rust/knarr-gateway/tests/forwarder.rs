@@ -49,6 +49,7 @@ fn master(pki: &Pki) -> Master {
     let served = listen::serve(
         tokio::net::TcpListener::from_std(listener).expect("a listener"),
         pki.server_tls(),
+        Arc::default(),
         handler,
         stop.subscribe(),
         Duration::ZERO,

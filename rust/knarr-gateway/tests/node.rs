@@ -123,7 +123,10 @@ async fn node_world() -> (World, TcpListener) {
     let tls = world.pki.server_tls();
     tokio::spawn(async move {
         let _stop = stop;
-        Arc::new(NodeServer { handler }).serve(listener, tls, stopped).await.expect("serving");
+        Arc::new(NodeServer { handler, revocations: Arc::default() })
+            .serve(listener, tls, stopped)
+            .await
+            .expect("serving");
     });
     let admin = world.admin();
     let node = format!(

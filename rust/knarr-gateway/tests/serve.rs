@@ -210,7 +210,7 @@ async fn a_token_is_as_good_as_its_account() {
         "kubernetes.io": {"namespace": "default", "serviceaccount": {"name": "sa", "uid": uid}},
     });
     let mut client = world.client(None);
-    client.bearer = Some(world.gateway.signer.sign(claims.to_string().as_bytes()).expect("signed"));
+    client.bearer = Some(world.gateway.signer.load().sign(claims.to_string().as_bytes()).expect("signed"));
     let (code, body) = client.ask("GET", "/api/v1/pods", &[], "").await;
     assert!(code == 403 && body.contains("system:serviceaccount:default:sa"), "{code} {body}");
     assert_eq!(admin.ask("DELETE", "/api/v1/namespaces/default/serviceaccounts/sa", &[], "").await.0, 200);

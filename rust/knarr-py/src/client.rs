@@ -255,7 +255,8 @@ fn login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
 impl Transport {
     #[new]
     #[pyo3(signature = (servers, *, fail, object = None, ca = Vec::new(), certificate = Vec::new(), key = Vec::new(), login = None,
-        server_name = String::new(), insecure = false, proxy = String::new(), user_agent = String::from("knarr"), headers = Vec::new()))]
+        server_name = String::new(), insecure = false, proxy = String::new(), user_agent = String::from("knarr"), headers = Vec::new(),
+        ca_file = String::new()))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         servers: Vec<String>,
@@ -270,9 +271,11 @@ impl Transport {
         proxy: String,
         user_agent: String,
         headers: Vec<(String, String)>,
+        ca_file: String,
     ) -> PyResult<Self> {
         let login = self::login(login)?;
-        let config = Config { servers, ca, certificate, key, login, server_name, insecure, proxy, user_agent, headers };
+        let config =
+            Config { servers, ca, ca_file, certificate, key, login, server_name, insecure, proxy, user_agent, headers };
         let client = Client::new(&config).map_err(|error| PyValueError::new_err(error.to_string()))?;
         Ok(Self { client, shapes: Arc::new(Shapes { object, fail }) })
     }

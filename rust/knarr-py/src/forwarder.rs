@@ -1,6 +1,7 @@
 //! `Forwarder`: forwards this host's connections to a working master.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use knarr_gateway::forwarder::{Forwarder as Core, Patience};
 use knarr_gateway::{listen, tls};
@@ -13,17 +14,19 @@ fn value_error(error: impl std::fmt::Display) -> PyErr {
     PyValueError::new_err(error.to_string())
 }
 
-/// Forwarder(ca, own=""): forwards connections to a ready master. ca: PEM. own: the master on this host, ADDRESS:PORT.
+/// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
+/// ADDRESS:PORT. ca_file: where `ca` came from; it is read again for each connection.
 #[pyclass(frozen, module = "knarr._core")]
 struct Forwarder(Core);
 
 #[pymethods]
 impl Forwarder {
     #[new]
-    #[pyo3(signature = (ca, own=""))]
-    fn new(ca: &[u8], own: &str) -> PyResult<Self> {
+    #[pyo3(signature = (ca, own="", ca_file=None))]
+    fn new(ca: &[u8], own: &str, ca_file: Option<PathBuf>) -> PyResult<Self> {
         let own = if own.is_empty() { None } else { Some(own.parse().map_err(value_error)?) };
-        Ok(Self(Core::new(tls::trusting(ca).map_err(value_error)?, own, Patience::default())))
+        let tls = ca_file.map_or_else(|| tls::trusting(ca), |file| tls::following(ca, file));
+        Ok(Self(Core::new(tls.map_err(value_error)?, own, Patience::default())))
     }
 
     /// Listen and forward connections, as long as the object exists. port 0: any. Returns the port. Raises OSError.

@@ -254,7 +254,7 @@ struct Listener {
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Gateway {
     core: Arc<Core>,
-    client_ca: Vec<u8>,
+    client_ca: Mutex<Vec<u8>>,
     handlers: Arc<Handlers>,
     stop: watch::Sender<bool>,
     listeners: Mutex<Vec<Listener>>,
@@ -318,7 +318,7 @@ impl Gateway {
         });
         Ok(Self {
             core,
-            client_ca,
+            client_ca: Mutex::new(client_ca),
             handlers: Arc::new(Handlers::start()?),
             stop,
             listeners: Mutex::default(),
@@ -370,7 +370,7 @@ impl Gateway {
         let host: IpAddr = host.parse().map_err(value_error)?;
         let alpn: [&[u8]; 2] = [b"h2", b"http/1.1"];
         let (certificate, key) = (std::fs::read(&cert_path)?, std::fs::read(&key_path)?);
-        let tls = Arc::new(ServerTls::new(&certificate, &key, &self.client_ca, &alpn).map_err(value_error)?);
+        let tls = Arc::new(ServerTls::new(&certificate, &key, &self.client_ca.lock(), &alpn).map_err(value_error)?);
         let listener = py.detach(|| listen::bind(SocketAddr::new(host, port)))?;
         let bound = listener.local_addr()?.port();
         let serving = runtime()?.spawn(self.core.clone().serve(listener, tls.clone(), self.stop.subscribe()));
@@ -393,6 +393,18 @@ impl Gateway {
     fn set_kubelet_client(&self, ca: &[u8], certificate: &[u8], key: &[u8]) -> PyResult<()> {
         let tls = client_config(ca, certificate, key).map_err(value_error)?;
         self.core.kubelets.store(Arc::new(Kubelets { tls }));
+        Ok(())
+    }
+
+    /// Replace the constructor's arguments of these names. Raises ValueError.
+    fn set_keys(&self, client_ca: Vec<u8>, token_signing_key: &[u8], token_keys: Vec<Vec<u8>>) -> PyResult<()> {
+        let signer = Signer::from_pem(token_signing_key).map_err(value_error)?;
+        let others = token_keys.iter().map(|pem| public_key_from_pem(pem));
+        let keys: Result<_, _> = [Ok(signer.public_key())].into_iter().chain(others).collect();
+        self.core.tokens.set_keys(keys.map_err(value_error)?);
+        self.core.signer.store(Arc::new(signer));
+        self.listeners.lock().iter().try_for_each(|each| each.tls.set_client_ca(&client_ca)).map_err(value_error)?;
+        *self.client_ca.lock() = client_ca;
         Ok(())
     }
 
@@ -501,12 +513,12 @@ impl Gateway {
 
     /// Sign the claims (a JSON object) as a service-account token, ES256.
     fn sign_token(&self, claims: &[u8]) -> PyResult<String> {
-        self.core.signer.sign(claims).map_err(|error| PyRuntimeError::new_err(error.to_string()))
+        self.core.signer.load().sign(claims).map_err(|error| PyRuntimeError::new_err(error.to_string()))
     }
 
     /// The public keys of tokens as a JSON Web Key Set.
     fn jwks(&self) -> String {
-        format!("{{\"keys\":[{}]}}", self.core.signer.jwk())
+        self.core.tokens.jwks()
     }
 
     /// Send a request within this process as `user`, through authorization, flow control and routes. Returns (code,

@@ -132,6 +132,7 @@ struct NodeServer {
     tls: Arc<ServerTls>,
     certificate: PathBuf,
     key: PathBuf,
+    client_ca: PathBuf,
     stop: watch::Sender<bool>,
     serving: Mutex<Option<(u16, tokio::task::JoinHandle<std::io::Result<()>>)>>,
 }
@@ -150,17 +151,18 @@ impl NodeServer {
     ) -> PyResult<Self> {
         let host: IpAddr = host.parse().map_err(|error| PyValueError::new_err(format!("{host}: {error}")))?;
         let (certificate, key, ca) =
-            (std::fs::read(&cert_path)?, std::fs::read(&key_path)?, std::fs::read(client_ca_path)?);
+            (std::fs::read(&cert_path)?, std::fs::read(&key_path)?, std::fs::read(&client_ca_path)?);
         // HTTP/1.1 only, because upgrades need it, and a kubelet's clients use it.
         let tls = ServerTls::new(&certificate, &key, &ca, &[b"http/1.1"])
             .map_err(|error| PyValueError::new_err(error.to_string()))?;
         let handler = Arc::new(PyHandler(Arc::new(handler)));
         Ok(Self {
             at: SocketAddr::new(host, port),
-            core: Arc::new(Core { handler }),
+            core: Arc::new(Core { handler, revocations: Arc::default() }),
             tls: Arc::new(tls),
             certificate: cert_path,
             key: key_path,
+            client_ca: client_ca_path,
             stop: watch::Sender::new(false),
             serving: Mutex::default(),
         })
@@ -181,10 +183,17 @@ impl NodeServer {
         self.serving.lock().as_ref().map_or(0, |(port, _)| *port)
     }
 
-    /// Read the certificate files again. Raises OSError, ValueError; then the old one stays in use.
+    /// Read the files of the certificate and of the clients' CA again. Raises OSError, ValueError.
     fn reload_certificate(&self) -> PyResult<()> {
         let (certificate, key) = (std::fs::read(&self.certificate)?, std::fs::read(&self.key)?);
-        self.tls.certificate.reload(&certificate, &key).map_err(|error| PyValueError::new_err(error.to_string()))
+        let ca = std::fs::read(&self.client_ca)?;
+        let reloaded = self.tls.certificate.reload(&certificate, &key).and_then(|()| self.tls.set_client_ca(&ca));
+        reloaded.map_err(|error| PyValueError::new_err(error.to_string()))
+    }
+
+    /// Reject the certificates of a host that joined before `valid_from` (seconds since the epoch).
+    fn revoke(&self, host: &str, valid_from: i64) {
+        self.core.revocations.set(host, valid_from);
     }
 
     /// Stop serving; streams are closed after a second.

@@ -1,8 +1,11 @@
 //! Verifies the certificates of servers.
 
+use std::path::PathBuf;
+
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -16,6 +19,8 @@ pub struct ServerVerifier {
     roots: Option<RootCertStore>,
     /// The roots as they were given. A server may present one of them as its own certificate.
     trusted: Vec<CertificateDer<'static>>,
+    /// A file whose certificates replace these.
+    file: Option<PathBuf>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -40,8 +45,22 @@ impl ServerVerifier {
         Self::new(None, Vec::new())
     }
 
+    /// Trusts the certificates that `file` has at each handshake, so that a CA can be replaced while a client runs. The
+    /// present ones count while the file is missing or unusable.
+    #[must_use]
+    pub fn following(self, file: PathBuf) -> Self {
+        Self { file: Some(file), ..self }
+    }
+
+    /// The verifier for the file's content, if that is usable and has changed.
+    fn replacement(&self) -> Option<Self> {
+        let pem = std::fs::read(self.file.as_ref()?).ok()?;
+        let trusted: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().ok()?;
+        (!trusted.is_empty() && trusted != self.trusted).then(|| Self::trusting(trusted).ok())?
+    }
+
     fn new(roots: Option<RootCertStore>, trusted: Vec<CertificateDer<'static>>) -> Self {
-        Self { roots, trusted, algorithms: ring::default_provider().signature_verification_algorithms }
+        Self { roots, trusted, file: None, algorithms: ring::default_provider().signature_verification_algorithms }
     }
 }
 
@@ -51,10 +70,13 @@ impl ServerCertVerifier for ServerVerifier {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _ocsp: &[u8],
+        ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        if let Some(replacement) = self.replacement() {
+            return replacement.verify_server_cert(leaf, intermediates, name, ocsp, now);
+        }
         let parsed = ParsedCertificate::try_from(leaf)?;
         if self.trusted.iter().any(|trusted| trusted[..] == leaf[..])
             || marked_as_ca(leaf).is_some_and(|leaf| is_issued_by(&leaf, &self.trusted, self.algorithms.all))

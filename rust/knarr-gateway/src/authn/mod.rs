@@ -3,6 +3,7 @@
 
 pub mod bootstrap;
 pub mod impersonate;
+pub mod revocation;
 pub mod token;
 pub mod x509;
 
@@ -38,9 +39,8 @@ pub enum Identity {
 pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: &dyn Objects, now: i64) -> Identity {
     match &peer.certificate {
         PeerCertificate::User { user, .. } if user.name == KUBELET_CLIENT => return Identity::Refused,
-        PeerCertificate::User { user, not_after } if now <= *not_after => return Identity::User(user.clone()),
-        PeerCertificate::User { .. } | PeerCertificate::Invalid => return Identity::Refused,
         PeerCertificate::None => {}
+        certificate => return certificate.user(now).cloned().map_or(Identity::Refused, Identity::User),
     }
     let in_header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, token) = value.trim().split_once(' ')?;
@@ -52,7 +52,7 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
     };
     let found = match bootstrap::parts(&token) {
         Some((id, secret)) => bootstrap::user(id, secret, now, objects),
-        None => tokens.authenticate(&token, now, objects),
+        None => tokens.authenticate_on(peer, &token, now, objects),
     };
     match found {
         Some(user) => Identity::User(user),

@@ -9,6 +9,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use foldhash::fast::RandomState;
@@ -23,6 +24,9 @@ use ring::signature::{
 };
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value as Json;
+
+use super::revocation::{Credential, Issuer, Revocations};
+use crate::listen::Peer;
 
 /// Number of cached verified tokens. A controller or agent has one or a few.
 const VERIFIED_MAX: usize = 16_384;
@@ -76,13 +80,6 @@ impl Signer {
     /// The public point, uncompressed, 65 bytes.
     pub fn public_key(&self) -> Vec<u8> {
         self.pair.public_key().as_ref().to_vec()
-    }
-
-    /// The key as a JSON Web Key, for `/openid/v1/jwks`.
-    pub fn jwk(&self) -> String {
-        let point = self.public_key();
-        let (x, y) = (BASE64.encode(&point[1..33]), BASE64.encode(&point[33..65]));
-        format!(r#"{{"use":"sig","kty":"EC","kid":"{}","crv":"P-256","alg":"ES256","x":"{x}","y":"{y}"}}"#, self.kid)
     }
 
     /// Signs a token with `claims`, a JSON object. Errors: the system's random generator failed.
@@ -200,23 +197,70 @@ pub trait Objects: Send + Sync {
     fn read(&self, plural: &str, namespace: &str, name: &str) -> Option<Value>;
 }
 
-/// A token with a valid signature: its claims and its user.
-type Verified = (Claims, Arc<User>);
+/// A token with a valid signature: its claims, its user, and the key and node that it depends on.
+type Verified = (Claims, Arc<User>, Credential);
+
+/// A public key whose tokens are accepted.
+#[derive(Clone)]
+struct Key {
+    id: String,
+    point: Vec<u8>,
+    issuer: Issuer,
+}
+
+impl Key {
+    fn new(point: Vec<u8>) -> Self {
+        Self { id: key_id(&point), point, issuer: Issuer::default() }
+    }
+
+    fn jwk(&self) -> String {
+        let (x, y) = (BASE64.encode(&self.point[1..33]), BASE64.encode(&self.point[33..65]));
+        format!(r#"{{"use":"sig","kty":"EC","kid":"{}","crv":"P-256","alg":"ES256","x":"{x}","y":"{y}"}}"#, self.id)
+    }
+}
 
 /// Verifies tokens.
 pub struct Tokens {
     issuer: String,
     audiences: Vec<String>,
-    /// Key id and public point.
-    keys: Vec<(String, Vec<u8>)>,
+    keys: ArcSwap<Vec<Key>>,
+    /// The server's certificates depend on the same.
+    pub revocations: Arc<Revocations>,
     verified: RwLock<HashMap<[u8; 32], Arc<Verified>, RandomState>>,
 }
 
 impl Tokens {
     /// `keys`: the public points (65 bytes) of every key that may have signed a valid token.
     pub fn new(issuer: String, audiences: Vec<String>, keys: Vec<Vec<u8>>) -> Self {
-        let keys = keys.into_iter().map(|point| (key_id(&point), point)).collect();
-        Self { issuer, audiences, keys, verified: RwLock::default() }
+        let tokens = Self {
+            issuer,
+            audiences,
+            keys: ArcSwap::default(),
+            revocations: Arc::default(),
+            verified: RwLock::default(),
+        };
+        tokens.set_keys(keys);
+        tokens
+    }
+
+    /// Accepts the tokens of these keys from now on. Those of other keys stop working, also on open connections.
+    pub fn set_keys(&self, points: Vec<Vec<u8>>) {
+        let (before, mut keys) = (self.keys.load_full(), Vec::<Key>::new());
+        for point in points {
+            if keys.iter().all(|key| key.point != point) {
+                keys.push(before.iter().find(|key| key.point == point).cloned().unwrap_or_else(|| Key::new(point)));
+            }
+        }
+        before.iter().filter(|old| keys.iter().all(|key| key.id != old.id)).for_each(|old| old.issuer.retire());
+        self.keys.store(Arc::new(keys));
+        self.verified.write().clear();
+        self.revocations.announce();
+    }
+
+    /// The keys as a JSON Web Key Set, for `/openid/v1/jwks`.
+    pub fn jwks(&self) -> String {
+        let keys: Vec<String> = self.keys.load().iter().map(Key::jwk).collect();
+        format!(r#"{{"keys":[{}]}}"#, keys.join(","))
     }
 
     /// `iss` of the tokens.
@@ -227,7 +271,13 @@ impl Tokens {
     /// The user of a bearer token for an API server's own audiences. None: not our token, or no longer valid. `now`:
     /// seconds since the epoch.
     pub fn authenticate(&self, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
-        let (_, user) = &*self.checked(token, &self.audiences, now, objects)?;
+        Some(self.checked(token, &self.audiences, now, objects)?.1.clone())
+    }
+
+    /// Like `authenticate`, and the peer's connection ends when the token's key is retired or its node is removed.
+    pub fn authenticate_on(&self, peer: &Peer, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
+        let (_, user, credential) = &*self.checked(token, &self.audiences, now, objects)?;
+        peer.connection.tether.add(credential);
         Some(user.clone())
     }
 
@@ -247,8 +297,12 @@ impl Tokens {
 
     fn checked(&self, token: &str, audiences: &[String], now: i64, objects: &dyn Objects) -> Option<Arc<Verified>> {
         let known = self.verify(token)?;
-        let claims = &known.0;
-        if claims.issuer != self.issuer || now >= claims.expires || now < claims.not_before {
+        let (claims, _, credential) = &*known;
+        if credential.issuer.is_retired()
+            || claims.issuer != self.issuer
+            || now >= claims.expires
+            || now < claims.not_before
+        {
             return None;
         }
         if !claims.audiences.iter().any(|audience| audiences.contains(audience)) {
@@ -259,8 +313,9 @@ impl Tokens {
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| there("pods", &claims.namespace, pod));
         // For a token with a pod, the node is only additional information. Without a pod, the token is bound to the
-        // node.
-        let node = claims.pod.is_some() || claims.node.as_ref().is_none_or(|node| there("nodes", "", node));
+        // node. So is one that a removed host may know: its pods outlast its Node for a while.
+        let is_informative = claims.pod.is_some() && !credential.is_of_former_host();
+        let node = is_informative || claims.node.as_ref().is_none_or(|node| there("nodes", "", node));
         let secret = claims.secret.as_ref().is_none_or(|secret| there("secrets", &claims.namespace, secret));
         (pod && node && secret && there("serviceaccounts", &claims.namespace, &claims.account)).then_some(known)
     }
@@ -282,13 +337,10 @@ impl Tokens {
         }
         let kid = header.get("kid").and_then(Json::as_str);
         let signature = BASE64.decode(signature).ok()?;
-        let candidates = self.keys.iter().filter(|(id, _)| kid.is_none_or(|kid| kid == id));
-        let good = candidates.into_iter().any(|(_, point)| {
-            UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(signed.as_bytes(), &signature).is_ok()
-        });
-        if !good {
-            return None;
-        }
+        let keys = self.keys.load();
+        let key = keys.iter().filter(|key| kid.is_none_or(|kid| kid == key.id)).find(|key| {
+            UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, &key.point).verify(signed.as_bytes(), &signature).is_ok()
+        })?;
         let claims = Claims::parse(&BASE64.decode(payload).ok()?)?;
         let mut user = claims.user();
         // The subject must match the private claims, because both were signed together.
@@ -296,7 +348,8 @@ impl Tokens {
             return None;
         }
         user.groups.push("system:authenticated".to_owned());
-        let known = Arc::new((claims, Arc::new(user)));
+        let holder = claims.node.as_ref().map(|node| self.revocations.holder(&node.name, claims.not_before));
+        let known = Arc::new((claims, Arc::new(user), Credential { issuer: key.issuer.clone(), holder }));
         let mut verified = self.verified.write();
         if verified.len() >= VERIFIED_MAX {
             verified.clear();
@@ -365,6 +418,35 @@ mod tests {
         let other = signer.sign(claims(r#"["https://k"]=>["vault","db"]"#).as_bytes()).expect("signed");
         let (_, audiences) = tokens.review(&other, &["db".to_owned()], 1500, &all).expect("good for the database");
         assert_eq!(audiences, ["db"]);
+    }
+
+    #[test]
+    fn a_token_works_while_its_key_is_listed() {
+        let (old, new) = (signer(), signer());
+        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![old.public_key()]);
+        let all = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2")]);
+        let signed = [&old, &new].map(|signer| signer.sign(claims("").as_bytes()).expect("signed"));
+        let accepted = || signed.each_ref().map(|token| tokens.authenticate(token, 1500, &all).is_some());
+        assert_eq!(accepted(), [true, false]);
+        tokens.set_keys(vec![new.public_key(), new.public_key(), old.public_key()]);
+        assert_eq!((accepted(), tokens.jwks().matches("\"kid\"").count()), ([true, true], 2));
+        tokens.set_keys(vec![new.public_key()]);
+        assert_eq!(accepted(), [false, true]);
+    }
+
+    #[test]
+    fn the_token_of_a_pod_ends_with_the_node_of_a_removed_host() {
+        let signer = signer();
+        let tokens = Tokens::new("https://k".into(), vec!["https://k".into()], vec![signer.public_key()]);
+        let on_node = claims(r#""pod":=>"node":{"name":"n","uid":"u3"},"pod":"#);
+        let token = signer.sign(on_node.as_bytes()).expect("signed");
+        let accepted = |node| {
+            let objects = Uids(vec![("serviceaccounts", "sa", "u1"), ("pods", "p", "u2"), ("nodes", "n", node)]);
+            tokens.authenticate(&token, 1500, &objects).is_some()
+        };
+        assert_eq!(["u3", "another"].map(accepted), [true, true]);
+        tokens.revocations.set("n", 1001);
+        assert_eq!(["u3", "another"].map(accepted), [true, false]);
     }
 
     #[test]

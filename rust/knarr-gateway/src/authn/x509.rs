@@ -1,11 +1,37 @@
 //! The user of a client certificate: the subject's common name is the user name, its organizations are the groups.
 
 use knarr_base::User;
+use x509_parser::oid_registry::OID_X509_DN_QUALIFIER;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The user of the certificate, and its expiry (seconds since the epoch); None if it contains no name. The chain must
-/// have been verified already. Source: apiserver `pkg/authentication/request/x509`.
-pub fn user(leaf: &[u8]) -> Option<(User, i64)> {
+const NODE_PREFIX: &str = "system:node:";
+/// knarr's signers date a certificate back by this much.
+const BACKDATING_SECONDS: i64 = 300;
+/// The key in a node's `extra` that says when it joined, so that its renewed certificates can state the same.
+const JOINED: &str = "knarr.dev/joined";
+
+/// What a certificate says about its owner. Times are seconds since the epoch.
+pub struct Subject {
+    pub user: User,
+    pub not_after: i64,
+    /// The host that it was issued to, and since when that has been in the cluster.
+    pub host: Option<(String, i64)>,
+}
+
+/// The host in the subject's dnQualifier, `NAME:TIME`, which no signing request can choose. A kubelet's certificate, or
+/// one of an earlier release, has none: then the node is in the user's name, and the time is that of the signature.
+fn host(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
+    let stated = certificate.subject().iter_by_oid(&OID_X509_DN_QUALIFIER).find_map(|qualifier| {
+        let (name, time) = qualifier.as_str().ok()?.rsplit_once(':')?;
+        Some((name.to_owned(), time.parse().ok()?))
+    });
+    let signed = certificate.validity().not_before.timestamp() + BACKDATING_SECONDS;
+    stated.or_else(|| Some((user.strip_prefix(NODE_PREFIX)?.to_owned(), signed)))
+}
+
+/// None if the certificate contains no name. The chain must have been verified already. Source: apiserver
+/// `pkg/authentication/request/x509`.
+pub fn subject(leaf: &[u8]) -> Option<Subject> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
     let subject = certificate.subject();
     // Of several common names, Go uses the last. That is the one that kubectl shows to whoever approves a request.
@@ -16,6 +42,11 @@ pub fn user(leaf: &[u8]) -> Option<(User, i64)> {
     let groups = subject.iter_organization().filter_map(|group| group.as_str().ok()).map(str::to_owned).collect();
     let fingerprint = ring::digest::digest(&ring::digest::SHA256, leaf);
     let hex: String = fingerprint.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
-    let extra = vec![("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={hex}")])];
-    Some((User { name, uid: String::new(), groups, extra }, certificate.validity().not_after.timestamp()))
+    let mut extra = vec![("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={hex}")])];
+    let host = host(&certificate, &name);
+    if let Some((_, joined)) = host.as_ref().filter(|_| name.starts_with(NODE_PREFIX)) {
+        extra.push((JOINED.to_owned(), vec![joined.to_string()]));
+    }
+    let not_after = certificate.validity().not_after.timestamp();
+    Some(Subject { user: User { name, uid: String::new(), groups, extra }, not_after, host })
 }

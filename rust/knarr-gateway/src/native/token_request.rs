@@ -82,7 +82,7 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
         "nbf": issued,
         "sub": (format!("system:serviceaccount:{namespace}:{account}"))
     });
-    let token = gateway.signer.sign(&knarr_value::json::to_vec(&claims)).map_err(Status::internal)?;
+    let token = gateway.signer.load().sign(&knarr_value::json::to_vec(&claims)).map_err(Status::internal)?;
     let time = |seconds: i64| Timestamp { seconds, nanos: 0 }.rfc3339();
     let metadata = value!({ "name": account, "namespace": namespace, "uid": uid, "creationTimestamp": (time(issued)) });
     wanted.set_path(&["metadata"], metadata);

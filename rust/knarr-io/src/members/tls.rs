@@ -1,12 +1,12 @@
 //! Mutual TLS between members. The certificate files are read for each connection, so renewed certificates apply at
-//! once; connections are rare.
+//! once; connections are rare. A connection ends when a CA that was trusted at its start is taken out of the file.
 //!
 //! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. It and its
 //! CA count only while its file exists: deleting the file also closes the connections that were made with it
 //! (docs/decisions/0023-raft-ca.md).
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +25,9 @@ const MEMBERS: &str = "knarr:masters";
 const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
 /// How often a connection that was made with a legacy certificate checks that the file still exists.
 const LEGACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How often any other connection checks the file of the CAs.
+const CA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// PEM files: the members' CA, this member's certificate and its key.
 #[derive(Clone, Debug)]
@@ -120,22 +123,45 @@ pub struct Connection {
 /// How long the peer of a connection is trusted.
 pub enum Trust {
     Permanent,
+    /// While this file has all of these CAs.
+    Authorities(PathBuf, Vec<CertificateDer<'static>>),
     /// While this legacy certificate exists.
     Legacy(PathBuf),
 }
 
+/// The certificates in a file; None if it is unusable or has none.
+fn authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
+    let found: Vec<_> = CertificateDer::pem_slice_iter(&std::fs::read(path).ok()?).collect::<Result<_, _>>().ok()?;
+    (!found.is_empty()).then_some(found)
+}
+
 impl Trust {
+    /// Call this before the handshake, so that a CA that is removed meanwhile ends the connection.
+    fn of(files: &TlsFiles) -> Self {
+        Self::Authorities(files.ca.clone(), authorities(&files.ca).unwrap_or_default())
+    }
+
+    async fn ended(&self) {
+        match self {
+            Self::Permanent => std::future::pending().await,
+            Self::Authorities(path, known) => {
+                while authorities(path).is_none_or(|now| known.iter().all(|each| now.contains(each))) {
+                    tokio::time::sleep(CA_CHECK_INTERVAL).await;
+                }
+            }
+            Self::Legacy(certificate) => {
+                while certificate.exists() {
+                    tokio::time::sleep(LEGACY_CHECK_INTERVAL).await;
+                }
+            }
+        }
+    }
+
     /// Runs `work`, and ends it with an error when the peer is no longer trusted.
     pub async fn limit<T>(&self, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
-        let Self::Legacy(certificate) = self else { return work.await };
-        let retired = async {
-            while certificate.exists() {
-                tokio::time::sleep(LEGACY_CHECK_INTERVAL).await;
-            }
-        };
         tokio::select! {
             result = work => result,
-            () = retired => Err(TlsError("the legacy CA is no longer trusted".to_owned()).into()),
+            () = self.ended() => Err(TlsError("the connection's CA is no longer trusted".to_owned()).into()),
         }
     }
 }
@@ -162,10 +188,11 @@ impl Credentials {
         let Some(current) = &self.current else {
             return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
         };
+        let trust = Trust::of(current);
         let mut config = current.client()?;
         config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
         let error = match connect_with(config, address, stream).await {
-            Ok(stream) => return Ok(Connection { stream, trust: Trust::Permanent }),
+            Ok(stream) => return Ok(Connection { stream, trust }),
             Err(error) => error,
         };
         let Some(legacy) = self.legacy().filter(|_| is_untrusted(&error)) else { return Err(error) };
@@ -183,7 +210,7 @@ impl Credentials {
             handshake.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == CURRENT_PROTOCOL));
         let (files, trust) = match self.legacy().filter(|_| !has_current) {
             Some(legacy) => (legacy, Trust::Legacy(legacy.certificate.clone())),
-            None => (current, Trust::Permanent),
+            None => (current, Trust::of(current)),
         };
         let stream = handshake.into_stream(Arc::new(files.server()?)).await?;
         require_member(stream.get_ref().1.peer_certificates())?;

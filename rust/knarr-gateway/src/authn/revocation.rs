@@ -1,0 +1,160 @@
+//! Credentials that stop working before they expire: those of a retired CA or token key, and those of a removed host.
+//!
+//! A host's certificates state its name and when it joined. The Secret `kube-system/knarr-host-NAME` has the time from
+//! which that name's credentials are valid. It moves forward when the host is removed, and when another host joins
+//! under its name.
+//!
+//! ```text
+//!  joins at 100       is removed at 200      another host joins at 300
+//!  valid-from 100     valid-from 201         valid-from 300
+//!  "node-1:100" ok    "node-1:100" revoked   "node-1:100" revoked, "node-1:300" ok
+//! ```
+//! A credential shares these values with their source, so checking it on every request takes no lock.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use knarr_base::Revision;
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_value::stored;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+const PREFIX: &[u8] = b"core/secrets/kube-system/knarr-host-";
+/// The first key behind all that begin with [`PREFIX`].
+const PREFIX_END: &[u8] = b"core/secrets/kube-system/knarr-host.";
+
+/// Whether a CA or a token key is still trusted. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub struct Issuer(Arc<AtomicBool>);
+
+impl Issuer {
+    pub(crate) fn retire(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The host that a credential was given to.
+#[derive(Clone, Debug)]
+pub struct Holder {
+    /// Seconds since the epoch, like `valid_from`.
+    since: i64,
+    valid_from: Arc<AtomicI64>,
+}
+
+/// What the validity of a verified certificate or token still depends on.
+#[derive(Clone, Debug)]
+pub struct Credential {
+    pub issuer: Issuer,
+    pub holder: Option<Holder>,
+}
+
+impl Credential {
+    pub fn is_revoked(&self) -> bool {
+        self.issuer.is_retired() || self.is_of_former_host()
+    }
+
+    pub(crate) fn is_of_former_host(&self) -> bool {
+        self.holder.as_ref().is_some_and(|holder| holder.since < holder.valid_from.load(Ordering::Relaxed))
+    }
+
+    /// Whether this one is revoked at the latest when `other` is.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let is_earlier = |theirs: &Holder| {
+            let ours = self.holder.as_ref();
+            ours.is_some_and(|ours| Arc::ptr_eq(&ours.valid_from, &theirs.valid_from) && ours.since <= theirs.since)
+        };
+        Arc::ptr_eq(&self.issuer.0, &other.issuer.0) && other.holder.as_ref().is_none_or(is_earlier)
+    }
+}
+
+/// From when the credentials of each host are valid.
+#[derive(Debug, Default)]
+pub struct Revocations {
+    hosts: Mutex<HashMap<String, Arc<AtomicI64>>>,
+    changed: watch::Sender<()>,
+}
+
+impl Revocations {
+    /// Follows the Secrets in a store. Call this before anything is written.
+    pub fn follow(self: &Arc<Self>, store: &dyn Store) -> Result<(), StoreError> {
+        store.subscribe(self.clone());
+        let (page, _) = store.range(KeySpace::Cluster, PREFIX, PREFIX_END, None, 0)?;
+        for (name, time) in page.records.iter().filter_map(|(key, record)| entry(key, Some(record))) {
+            // A concurrent change may have brought a later time already.
+            self.valid_from(name).fetch_max(time, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Revokes what `host` was given before `valid_from` (seconds since the epoch).
+    pub fn set(&self, host: &str, valid_from: i64) {
+        if self.valid_from(host).swap(valid_from, Ordering::Relaxed) < valid_from {
+            self.announce();
+        }
+    }
+
+    /// The holder of a credential that `host` has had since that time.
+    pub fn holder(&self, host: &str, since: i64) -> Holder {
+        Holder { since, valid_from: self.valid_from(host) }
+    }
+
+    /// Tells the listeners to check their open connections.
+    pub(crate) fn announce(&self) {
+        self.changed.send_replace(());
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    fn valid_from(&self, host: &str) -> Arc<AtomicI64> {
+        self.hosts.lock().entry(host.to_owned()).or_default().clone()
+    }
+}
+
+/// The host of a key, and the time in its Secret; 0 if that is deleted or has none.
+fn entry<'a>(key: &'a [u8], record: Option<&Arc<Record>>) -> Option<(&'a str, i64)> {
+    let name = std::str::from_utf8(key.strip_prefix(PREFIX)?).ok()?;
+    let time = record.and_then(|record| {
+        let secret = stored::to_value(&record.value, record.mod_revision).ok()?;
+        let text = BASE64.decode(secret.str_at(&["data", "valid-from"])).ok()?;
+        std::str::from_utf8(&text).ok()?.parse().ok()
+    });
+    Some((name, time.unwrap_or(0)))
+}
+
+impl Sink for Revocations {
+    fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
+        if space == KeySpace::Cluster {
+            for (name, time) in changes.iter().filter_map(|change| entry(&change.key, change.record.as_ref())) {
+                self.set(name, time);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_earlier_credentials_of_the_same_host_are_revoked() {
+        let (revocations, issuer) = (Revocations::default(), Issuer::default());
+        let of = |host, since| Credential { issuer: issuer.clone(), holder: Some(revocations.holder(host, since)) };
+        let all = [of("a", 100), of("a", 300), of("b", 100), Credential { issuer: issuer.clone(), holder: None }];
+        revocations.set("a", 300);
+        assert_eq!(all.each_ref().map(Credential::is_revoked), [true, false, false, false]);
+        assert_eq!(all.each_ref().map(|other| all[0].covers(other)), [true, true, false, true]);
+        assert!(!all[1].covers(&all[0]));
+        issuer.retire();
+        assert!(all.iter().all(Credential::is_revoked));
+    }
+}

@@ -1,0 +1,156 @@
+//! Ends the connections on which a revoked credential was used.
+//!
+//! New requests with it get 401 at once. The connection is first asked to end, so that responses on their way arrive.
+//! Then its socket fails, which also ends watches, and streams that outlive the connection's task after an upgrade.
+
+use std::io::{ErrorKind, IoSlice, Result};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::{Notify, watch};
+
+use crate::authn::revocation::Credential;
+use crate::connections::Connections;
+
+/// The time between the two steps.
+const GRACE: Duration = Duration::from_secs(1);
+/// Credentials that are remembered for a connection. Only a proxy uses the tokens of many nodes on one.
+const CREDENTIALS_MAX: usize = 32;
+
+/// The credentials of one connection, and how far its end has come.
+#[derive(Default)]
+pub struct Tether {
+    credentials: Mutex<Vec<Credential>>,
+    is_ending: AtomicBool,
+    ending: Notify,
+    is_severed: AtomicBool,
+    reader: AtomicWaker,
+}
+
+impl Tether {
+    /// The connection ends when this credential is revoked.
+    pub fn add(&self, credential: &Credential) {
+        let mut credentials = self.credentials.lock();
+        if credentials.len() < CREDENTIALS_MAX && !credentials.iter().any(|known| known.covers(credential)) {
+            credentials.push(credential.clone());
+        }
+    }
+
+    /// Returns when the connection should end.
+    pub async fn ending(&self) {
+        self.ending.notified().await;
+    }
+
+    /// Takes the next step if a credential is revoked. Returns whether another one has to follow.
+    fn check(&self) -> bool {
+        if !self.credentials.lock().iter().any(Credential::is_revoked) {
+            return false;
+        }
+        if !self.is_ending.swap(true, Ordering::Relaxed) {
+            self.ending.notify_one();
+            return true;
+        }
+        self.is_severed.store(true, Ordering::Release);
+        self.reader.wake();
+        false
+    }
+
+    fn require_intact(&self) -> Result<()> {
+        if self.is_severed.load(Ordering::Acquire) { Err(ErrorKind::ConnectionAborted.into()) } else { Ok(()) }
+    }
+}
+
+/// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
+pub async fn sweep(all: Connections, mut changes: [watch::Receiver<()>; 2]) {
+    let [authorities, revocations] = &mut changes;
+    loop {
+        let changed = tokio::select! {
+            changed = authorities.changed() => changed,
+            changed = revocations.changed() => changed,
+        };
+        if changed.is_err() {
+            return;
+        }
+        loop {
+            let ending = all.list().iter().filter(|connection| connection.tether.check()).count();
+            // Also without any, so that a thousand joins do not cause a thousand sweeps.
+            tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
+            if ending == 0 {
+                break;
+            }
+        }
+    }
+}
+
+/// A stream that fails once its tether is severed.
+pub struct Severable<S> {
+    pub stream: S,
+    pub tether: Arc<Tether>,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Severable<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
+        self.tether.reader.register(cx.waker());
+        self.tether.require_intact()?;
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Severable<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+        self.tether.require_intact()?;
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<Result<usize>> {
+        self.tether.require_intact()?;
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+    use crate::authn::revocation::Issuer;
+
+    #[tokio::test]
+    async fn a_revoked_stream_is_asked_to_end_and_then_fails() {
+        let (tether, issuer) = (Arc::new(Tether::default()), Issuer::default());
+        tether.add(&Credential { issuer: issuer.clone(), holder: None });
+        let (near, _far) = tokio::io::duplex(16);
+        let (mut reader, mut writer) = tokio::io::split(Severable { stream: near, tether: tether.clone() });
+        let reading = tokio::spawn(async move { reader.read_u8().await });
+        tokio::task::yield_now().await;
+        assert!(!tether.check());
+        issuer.retire();
+        assert!(tether.check() && tether.ending().now_or_never().is_some());
+        assert!(writer.write_all(b"a").await.is_ok());
+        assert!(!tether.check());
+        assert!(reading.await.expect("no panic").is_err() && writer.write_all(b"b").await.is_err());
+    }
+}
