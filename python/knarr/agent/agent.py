@@ -20,6 +20,7 @@ from knarr.network import links, masquerade
 from knarr.network.nft import NftError
 
 from .config import AgentConfig, instance_id
+from .credentials import Credentials
 from .daemons.containerd import Containerd
 from .events import NodeRecorder
 from .host import cni, kubelet_directories, netns
@@ -80,6 +81,7 @@ class Companion:
     node: Callable[[], Mapping[str, Any]]
     handlers: Handlers
     tell_loaded: Callable[[Mapping[str, str]], Awaitable[None]]
+    credentials: Credentials
 
 
 CompanionTask = Callable[[Companion], Awaitable[None]]
@@ -282,8 +284,8 @@ class Agent:
             self.node.health.set("startup", None)
 
     async def _companion(self, companion: CompanionTask) -> None:
-        node = self.node
-        await companion(Companion(self._client, self.config, lambda: node.node, self.handlers, node.tell_loaded))
+        node, keys = self.node, Credentials(self._api, self.tokens, self.workers)
+        await companion(Companion(self._client, self.config, lambda: node.node, self.handlers, node.tell_loaded, keys))
 
     # Runtime and network
 

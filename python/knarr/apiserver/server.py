@@ -29,6 +29,7 @@ from knarr.client.encryption_file import KeyFile
 from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
 from knarr.kits.log_settings import LogSettings
+from knarr.kits.pem import blocks
 
 if TYPE_CHECKING:
     from knarr.apiserver.streams import Streams
@@ -114,7 +115,7 @@ class ApiServer:
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
         self.thread_shares = ThreadShares()
         self._streams: Streams | None = None
-        self._streams_lock = threading.Lock()
+        self._streams_lock, self._reload_lock = threading.Lock(), threading.Lock()
         for route in cold:
             self.add_route(route)
         self.scheduler: _core.Scheduler | None = None
@@ -158,6 +159,7 @@ class ApiServer:
             "client_ca": (pki / "ca.crt").read_bytes(),
             "ca": (pki / "ca.crt").read_bytes(),
             "token_signing_key": (pki / "sa.key").read_bytes(),
+            "token_keys": _token_keys(pki),
             "kubelet_client_cert": (pki / "kubelet-client.crt").read_bytes(),
             "kubelet_client_key": (pki / "kubelet-client.key").read_bytes(),
             "issuer": ISSUER,
@@ -216,14 +218,17 @@ class ApiServer:
             raise OpenError(str(error), "docs/scheduling.md lists the supported fields") from None
 
     def reload_certificates(self, options: Options) -> None:
-        """Use the current certificates in the files for clients, kubelets and aggregated servers. Raises OSError,
-        ValueError; then the old ones stay in use."""
+        """Use the current CAs, token keys and certificates in the files. Raises OSError, ValueError; then those that
+        could not be loaded stay as they were."""
         pki = Path(options.pki_dir)
-        self.gateway.reload_certificates()
-        self.gateway.set_kubelet_client(
-            *((pki / name).read_bytes() for name in ("ca.crt", "kubelet-client.crt", "kubelet-client.key"))
-        )
-        self.aggregator.load_certificate(pki)
+        with self._reload_lock:  # so that an earlier reading never replaces a later one
+            ca = (pki / "ca.crt").read_bytes()
+            self.gateway.set_keys(ca, (pki / "sa.key").read_bytes(), _token_keys(pki))
+            self.set_documents(ca)
+            self.gateway.reload_certificates()
+            ours = ((pki / f"kubelet-client.{end}").read_bytes() for end in ("crt", "key"))
+            self.gateway.set_kubelet_client(ca, *ours)
+            self.aggregator.load_certificate(pki)
 
     def stop(self) -> None:
         """Stop serving, then leading and scheduling, then the store."""
@@ -364,6 +369,12 @@ class ApiServer:
     def sign_token(self, claims: Object) -> str:
         """A ServiceAccount token with these claims."""
         return self.gateway.sign_token(json.dumps(claims, separators=(",", ":")).encode())
+
+
+def _token_keys(pki: Path) -> list[bytes]:
+    """The public keys whose tokens are accepted; two during a rotation."""
+    path = pki / "sa.pub"
+    return [block.encode() for block in blocks(path.read_text())] if path.exists() else []
 
 
 def _user(user: _core.User) -> User:

@@ -50,12 +50,14 @@ def transport(connection: Connection, user_agent: str, objects: type[dict[str, A
     if connection.files and not any(login.values()):
         login = dict(zip(("certificate", "key"), connection.files, strict=True))
         certificate = key = b""
+    ca_file, ca = connection.ca_file or ("", b"")
     try:
         return Transport(
             list(connection.servers),
             fail=failure,
             object=objects,
             ca=connection.ca,
+            ca_file=ca_file if ca == connection.ca else "",
             certificate=certificate,
             key=key,
             login=login,

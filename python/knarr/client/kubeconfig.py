@@ -42,7 +42,8 @@ class Connection:
     used). token: bearer token; token_file has priority, and is read again when it changes. basic: `user:password`.
     exec: a credential plugin in the form that the core uses. insecure: do not verify the server (only if the file says
     so). proxy: `http://HOST:PORT` or `socks5://HOST:PORT`. files: certificate and key files, if the kubeconfig refers
-    to files; they are read again when they change. headers: sent with every request.
+    to files; they are read again when they change. headers: sent with every request. ca_file: the file that `ca` came
+    from, and its content then; unless `ca` was replaced, it is read again for each connection.
     """
 
     servers: tuple[str, ...]
@@ -59,6 +60,7 @@ class Connection:
     proxy: str = ""
     files: tuple[str, str] | None = None
     headers: tuple[tuple[str, str], ...] = ()
+    ca_file: tuple[str, bytes] | None = field(default=None, repr=False, compare=False)
 
     def with_headers(self, **headers: str) -> Connection:
         """The same connection with additional headers; `_` in a name becomes `-`."""
@@ -117,10 +119,11 @@ def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
     if not host or not (folder / "token").exists():
         raise ConfigError("not in a pod: KUBERNETES_SERVICE_HOST or the mounted token is missing")
     host = f"[{host}]" if ":" in host else host
-    namespace = folder / "namespace"
+    namespace, ca = folder / "namespace", (folder / "ca.crt").read_bytes()
     return Connection(
         (f"https://{host}:{port}",),
-        ca=(folder / "ca.crt").read_bytes(),
+        ca=ca,
+        ca_file=(str(folder / "ca.crt"), ca),
         token_file=str(folder / "token"),
         namespace=namespace.read_text().strip() if namespace.exists() else "default",
     )
@@ -168,9 +171,12 @@ def _connection(merged: Object, chosen: Object, where: str) -> Connection:
         )
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
+    ca = _pem(cluster, "certificate-authority")
+    is_ca_in_file = ca and not cluster.get("certificate-authority-data")
     return Connection(
         servers=(server,),
-        ca=_pem(cluster, "certificate-authority"),
+        ca=ca,
+        ca_file=(str(cluster[""] / cluster["certificate-authority"]), ca) if is_ca_in_file else None,
         certificate=_pem(user, "client-certificate"),
         key=_pem(user, "client-key"),
         token=user.get("token") or "",

@@ -5,7 +5,9 @@ Functions that access the store's directory directly (`recover`) need the server
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -16,10 +18,14 @@ from knarr.cluster.config import Config
 from knarr.cluster.health import call, failing_as, with_master
 from knarr.cluster.masters import remember
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.registration import CONTROL_PLANE
+from knarr.cluster.rotation_state import value_in
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 
 MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
+NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
+NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
 DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 Say = Callable[[str], None]
@@ -34,12 +40,49 @@ def group(config: Config) -> dict[str, Any]:
 
 
 def remove(config: Config, name: str) -> None:
-    """Remove a master permanently. Raises Refusal."""
+    """Remove a master permanently, and revoke its certificates. Raises Refusal."""
     with failing_as(f"{name} cannot be removed"):
         try:
-            call(config, "DELETE", f"{MEMBERS}/{quote(name, safe='')}", seconds=30)
+            call(config, "DELETE", f"{MEMBERS}/{quote(name, safe='')}", seconds=60)
         except NotFound:
             raise Refusal(f"there is no member {name}", "see `knarr member list`") from None
+
+
+def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
+    """Remove another host, and revoke its credentials. force: also if nothing is known of it. Raises Refusal."""
+    is_member = any(each["name"] == name for each in group(config)["members"])
+    if name == config.node_name:
+        raise Refusal(f"{name} is this host", "run `knarr leave`, or run this command on another master")
+    if not NAME.fullmatch(name):
+        raise Refusal(f"{name!r} is not the name of a host", "see `kubectl get nodes`")
+    with failing_as(f"{name} cannot be removed"):
+        node, record = (found(config, path + name) for path in (NODES, HOST_RECORDS))
+        if not (is_member or node or record or force):
+            raise Refusal(f"there is no host {name}", "see `kubectl get nodes`; if its Node is deleted, add --force")
+        if is_member and not config.store:
+            remove(config, name)
+        call(config, "POST", LEAVE, {"name": name})
+        with suppress(NotFound):  # its agent may have registered again before it lost its access
+            call(config, "DELETE", NODES + name)
+    labels = node.get("metadata", {}).get("labels", {})
+    if is_member or CONTROL_PLANE in labels or value_in(record, "role") == "master":
+        say(advice_after_master(config, name))
+
+
+def found(config: Config, path: str) -> dict[str, Any]:
+    """An object; empty if it does not exist."""
+    try:
+        return call(config, "GET", path)
+    except NotFound:
+        return {}
+
+
+def advice_after_master(config: Config, name: str) -> str:
+    etcd = "stop it, replace the client certificate for etcd, then " if config.store else ""
+    return (
+        f"{name} knew the cluster's keys, with which it can make new credentials. Unless its disk is safe,"
+        f" {etcd}run `knarr keys rotate` and `knarr keys retire` on a master"
+    )
 
 
 def leave(config: Config, say: Say) -> None:
@@ -52,12 +95,14 @@ def leave(config: Config, say: Say) -> None:
     drain(config, say)
     if config.master and not config.store:
         with failing_as("the group stays"):
-            call(config, "DELETE", f"{MEMBERS}/{config.node_name}", others=True, seconds=30)
+            call(config, "DELETE", f"{MEMBERS}/{config.node_name}?leaving=true", others=True, seconds=30)
         say(f"{config.node_name} is no longer a master")
     lifecycle.down(config, say)
     with failing_as("the Node stays"):
         call(config, "POST", LEAVE, {"name": config.node_name}, others=True)
     say(f"node {config.node_name} deleted")
+    if config.master:
+        say(advice_after_master(config, config.node_name))
     lifecycle.delete_data(config)
     say(f"{config.data_dir} deleted")
 

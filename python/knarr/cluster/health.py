@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, TypeVar
 
-from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.wire import Blocking, finish
@@ -19,6 +19,8 @@ from knarr.cluster.refusal import Refusal
 T = TypeVar("T")
 SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
+REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
+JOIN_AGAIN = "run a new command of `knarr token create --print-join-command` here; on a master, `knarr reset` first"
 
 
 def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
@@ -71,6 +73,8 @@ def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
     """Turns an error response into a Refusal."""
     try:
         yield
+    except Unauthorized:
+        raise Refusal(f"{what}: {REJECTED}", JOIN_AGAIN) from None
     except ApiError as error:
         raise Refusal(f"{what}: {error.message}", hint) from None
 
@@ -81,6 +85,8 @@ def probe(config: Config, path: str) -> tuple[bytes | None, str]:
         return with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX), ""
     except Refusal as refusal:
         return None, refusal.message
+    except Unauthorized:
+        return None, REJECTED
     except ApiError as error:
         text = error.body.decode(errors="replace") or error.message
         lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too

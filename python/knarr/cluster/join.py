@@ -20,10 +20,10 @@ from urllib.parse import urlsplit
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
-from knarr.cluster import encryption, lifecycle, log_config, raft_ca, security, startup
+from knarr.cluster import encryption, lifecycle, log_config, raft_ca, rotation_state, security, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
-from knarr.cluster.health import no_response, send
+from knarr.cluster.health import REJECTED, no_response, send, why_unavailable
 from knarr.cluster.masters import remember
 from knarr.cluster.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
@@ -31,6 +31,7 @@ from knarr.cluster.settings import SHARED, describe
 from knarr.cluster.tokens import TOKEN
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
+from knarr.kits.pem import blocks
 
 CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
 RESPONSE_SECONDS_MAX = 60.0
@@ -59,6 +60,8 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", ANOTHER)
     directory = resolved(data_dir)
     if remembered(directory):
+        if not master and is_rejected_node(known := load(directory)):
+            join_again(known, url, token, ca_hash, say)
         start_again(directory, ca_hash, master, given, say)
         return
     for name in ("kubeconfig", "tls_san"):
@@ -118,17 +121,59 @@ def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, An
 
 def start_again(directory: str, ca_hash: str, master: bool, given: Mapping[str, Any], say: Say) -> None:
     """Start a host that has already joined. Raises Refusal if it joined another cluster, or with another role."""
-    from knarr.kits.certificates import key_hash
-
     known = load(directory)
-    if not known.join or key_hash((known.paths.pki / "ca.crt").read_bytes()) != ca_hash:
-        raise Refusal(
-            f"{directory} belongs to another cluster",
-            "delete that cluster with `knarr reset`, or name another directory with --data-dir",
-        )
+    if not known.join or not authority_with((known.paths.pki / "ca.crt").read_text(), ca_hash):
+        raise of_another_cluster(directory)
     if known.master != master:
         raise Refusal(f"this host has already joined as a {known.role}", "run `knarr leave` first")
     lifecycle.up_detached(startup.configure(startup.Requested(directory, dict(given), {}), say), say)
+
+
+def is_rejected_node(config: Config) -> bool:
+    """Whether this host is a node whose certificate has expired, or is rejected by its cluster."""
+    from knarr.cluster.renewal import listed
+
+    if config.master:
+        return False
+    expired = any(each.name == "agent" and each.days < 0 for each in listed(config))
+    return expired or why_unavailable(config, "/readyz") == REJECTED
+
+
+def join_again(config: Config, url: str, token: str, ca_hash: str, say: Say) -> None:
+    """Give a node new certificates and stop its processes. Its pods, volumes and keys stay. Raises Refusal."""
+    from knarr.cluster.pki import read_key
+
+    authority, pki = trusted(url, ca_hash), config.paths.pki
+    try:  # the server's chain leads back to every CA that its cluster had lately
+        send(
+            Connection((url,), (pki / "ca.crt").read_bytes()),
+            lambda http: http.request("GET", "/ca.crt"),
+            RESPONSE_SECONDS_MAX,
+        )
+    except ConnectionFailed:
+        raise of_another_cluster(config.data_dir) from None
+    files = ask_node(config, url, authority, token, {}, say, lambda name: read_key(pki / f"{name}.key"))
+    lifecycle.end_servers(config, say)
+    (pki / rotation_state.FILE).unlink(missing_ok=True)
+    # The agent's certificate last: until then the host counts as rejected, so an interrupted command starts over.
+    for path in sorted(files.contents, key=lambda path: path == "pki/agent.crt"):
+        write_private(config.paths.data_dir / path, files.contents[path])
+    remember(config, files.masters)
+    say(f"joined {url} again as {config.node_name}")
+
+
+def of_another_cluster(directory: str) -> Refusal:
+    return Refusal(
+        f"{directory} belongs to another cluster",
+        "delete that cluster with `knarr reset`, or name another directory with --data-dir",
+    )
+
+
+def authority_with(bundle: str, ca_hash: str) -> str:
+    """The one among several CAs (PEM) whose key has this hash; "" if there is none. Raises ValueError."""
+    from knarr.kits.certificates import key_hash
+
+    return next((each for each in blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,15 +186,23 @@ class Told:
     encryption_keys: str = dataclasses.field(default="", repr=False)
 
 
-def ask_node(config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say) -> Told:
-    """Join as a node. The private keys are created here and never leave this host. Raises Refusal."""
+def ask_node(
+    config: Config,
+    url: str,
+    authority: str,
+    token: str,
+    given: Mapping[str, Any],
+    say: Say,
+    key_for: Callable[[str], Any] | None = None,
+) -> Told:
+    """Join as a node. The private keys never leave this host. key_for: gives existing ones by name. Raises Refusal."""
     from knarr.kits.certificates import make_key, pem_of_key, request
 
-    keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
+    keys = {name: key_for(name) if key_for else make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: request(key) for name, key in keys.items()}
     asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
     answer = told(url, authority, token, asked, say)
-    contents = {"pki/ca.crt": authority.encode()}
+    contents = {"pki/ca.crt": answer.get("authorities", authority).encode()}
     for name, key in keys.items():
         contents[f"pki/{name}.key"] = pem_of_key(key)
         contents[f"pki/{name}.crt"] = answer["certificates"][name].encode()
@@ -213,15 +266,17 @@ def trusted(url: str, ca_hash: str) -> str:
     try:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
         found = key_hash(authority)
+        # Nothing vouches for the other CAs in this response.
+        pinned = authority_with(authority.decode(), ca_hash)
         now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
     except (ConnectionFailed, OSError, EOFError) as cause:
         raise Refusal(no_response(url, cause), NO_RESPONSE) from None
     except (ApiError, ValueError):
         raise Refusal(f"{url} is not a knarr server: it does not publish a CA", ANOTHER) from None
-    if found != ca_hash:
+    if not pinned:
         raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", ANOTHER)
     refuse_clock(now)
-    return authority.decode()
+    return pinned
 
 
 def refuse_clock(server_now: datetime | None) -> None:

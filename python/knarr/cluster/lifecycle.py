@@ -432,7 +432,7 @@ def delete_data(config: Config) -> None:
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
     from knarr.cluster import security_status
-    from knarr.cluster.health import failing_tasks, get, node_conditions, why_not_ready
+    from knarr.cluster.health import REJECTED, failing_tasks, get, node_conditions, probe, why_not_ready
     from knarr.cluster.renewal import listed
 
     state = read_state(config)
@@ -445,7 +445,8 @@ def status(config: Config) -> dict[str, Any]:
         roles[name] = described(process, entry.get("restarts", 0) if entry else 0)
     if config.runtime == "cri" and config.cri is None:
         roles["containerd"] = described(containerd_of(config), 0)
-    ready = get(config, "/readyz") == b"ok"
+    readyz, why = probe(config, "/readyz")
+    ready = readyz == b"ok"
     members = json.loads(get(config, "/knarr/v1/members") or b"{}") if config.master else {}
     conditions = node_conditions(config) if ready else {}
     not_ready = why_not_ready(conditions) if ready else "the API server is not ready"
@@ -458,6 +459,7 @@ def status(config: Config) -> dict[str, Any]:
         "role": config.role,
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": ready,
+        **({"rejected": True} if why == REJECTED else {}),
         "roles": roles,
         "certificates": {each.name: f"{each.expires:%Y-%m-%dT%H:%M:%SZ}" for each in listed(config)},
         "members": members.get("members", []),
@@ -475,6 +477,10 @@ def problem(found: dict[str, Any]) -> Refusal | None:
     logs = f"see {found['dataDir']}/logs"
     if len(down) == len(found["roles"]):
         return Refusal("nothing is running here", "start it with `knarr up`")
+    if found.get("rejected"):
+        from knarr.cluster.health import JOIN_AGAIN, REJECTED
+
+        return Refusal(REJECTED, JOIN_AGAIN)
     if down:
         return Refusal(f"{', '.join(down)} is not running", logs)
     sick = [each for each in found["store"]["members"] if not each["healthy"]]

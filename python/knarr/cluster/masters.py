@@ -46,7 +46,8 @@ def forward(config: Config) -> _core.Forwarder:
     from knarr import _core
 
     own = f"{bracketed(config.node_ip)}:{config.port}" if config.master else ""
-    made = _core.Forwarder((config.paths.pki / "ca.crt").read_bytes(), own)
+    authority = config.paths.pki / "ca.crt"
+    made = _core.Forwarder(authority.read_bytes(), own, authority)
     made.set_masters(known(config))
     made.serve(config.forwarder_host, config.forwarder_port)
     return made

@@ -8,37 +8,48 @@ derives their keys from the key of the cluster's CA, so they are never stored or
 
 Keys are ECDSA P-256, and files with keys have mode 0600. A certificate is replaced if it is missing, lacks a
 required name, was signed by another CA, or has only a third of its lifetime left. The CA and the key that signs
-ServiceAccount tokens are never replaced, because everything that was issued depends on them. The subjects are those
-of Kubernetes' "PKI certificates and requirements".
+ServiceAccount tokens change only in a rotation (keyring.py), during which `ca.crt` and `sa.pub` have two entries. The
+subjects are those of Kubernetes' "PKI certificates and requirements", and also name the host.
 """
 
 from __future__ import annotations
 
 import datetime
-from contextlib import suppress
+import time
+from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from cryptography import x509
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
-from knarr.cluster import kubeconfig, raft_ca
+from knarr.cluster import keyring, kubeconfig, raft_ca
+from knarr.cluster.authorities import AUTHORITY_DAYS, FRONT_PROXY, PUT_BACK, RAFT
+from knarr.cluster.authorities import read_certificate as read_certificate
+from knarr.cluster.authorities import read_key as read_key
+from knarr.cluster.authorities import self_signed as self_signed
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, Leaf, general_names, make_key, pem_of_key, sign
+from knarr.kits.certificates import (
+    CLOCK_SKEW,
+    LEAF_DAYS,
+    Leaf,
+    authority_of,
+    general_names,
+    host_of,
+    is_issued_by,
+    make_key,
+    pem_of_key,
+    pem_of_public_key,
+    sign,
+)
 from knarr.kits.paths import make_directory
 
-AUTHORITY_DAYS = 3650
-# Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
-RAFT_AUTHORITY_NAME = "knarr-raft"
-RAFT_KEY_LABEL = b"knarr raft ca 1"
-FRONT_PROXY_AUTHORITY = "front-proxy-ca"
-FRONT_PROXY_KEY_LABEL = b"knarr front proxy ca 1"
-P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-PUT_BACK = "restore it, or delete the cluster with `knarr down --purge` and start again"
+JOINED = "joined"  # a master's file with the `host` of its certificates
+# What programs outside of knarr verify, which may know only an earlier CA.
+WITH_CHAIN = ("apiserver", "kubelet", "kubelet-client")
 
 
 def leaves(config: Config) -> list[Leaf]:
@@ -57,9 +68,7 @@ def leaves(config: Config) -> list[Leaf]:
         *config.tls_san,
         *([config.control_plane_endpoint.rpartition(":")[0]] if config.control_plane_endpoint else []),
     )
-    return [
-        Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
-        *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
+    of_host = [
         Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
         Leaf("admin", "kubernetes-admin", "system:masters"),
         Leaf("controllers", "system:kube-controller-manager"),
@@ -67,6 +76,19 @@ def leaves(config: Config) -> list[Leaf]:
         Leaf("agent", f"system:node:{config.node_name}", "system:nodes"),
         Leaf("kubelet", f"system:node:{config.node_name}", "system:nodes", (config.node_name, config.node_ip)),
     ]
+    return [
+        Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
+        *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
+        *(replace(leaf, host=own_host(config)) for leaf in of_host),
+    ]
+
+
+def own_host(config: Config) -> str:
+    """The `host` of a master's certificates; "" if it has none under its present name."""
+    path = config.paths.pki / JOINED
+    host = path.read_text(errors="replace") if path.exists() else ""
+    name, _, joined = host.rpartition(":")
+    return host if name == config.node_name and joined.isdecimal() else ""
 
 
 def member_leaf(config: Config, file: str) -> Leaf:
@@ -79,7 +101,10 @@ def ensure(config: Config, anew: bool = False) -> None:
     master's certificates is requested."""
     folder = config.paths.pki
     make_directory(folder, 0o700)
+    rotation = keyring.apply(folder, config.master)
     if not config.master:
+        if rotation is not None:
+            keyring.attach_chain(folder / "kubelet.crt", rotation)
         kubeconfig.write_all(config)
         return
     is_new = not (folder / "ca.crt").exists()
@@ -89,20 +114,28 @@ def ensure(config: Config, anew: bool = False) -> None:
         raft_ca.require(config)
     if not raft_ca.is_migrating(config):
         raft_ca.remove_legacy_certificate(config)
+    if not own_host(config):  # a master that did not join is the first, was restored, or was renamed
+        write_private(folder / JOINED, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
     for leaf in leaves(config):
         ensure_leaf(folder, leaf, authority, authority_key, anew)
-    raft_authority, raft_key = ensure_raft_authority(folder, authority, authority_key)
+    for name in WITH_CHAIN if rotation else ():
+        keyring.attach_chain(folder / f"{name}.crt", rotation)
+    raft_authority, raft_key = RAFT.ensure(
+        folder, authority, authority_key, rotation.raft_authorities if rotation else ()
+    )
     ensure_leaf(folder, member_leaf(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
-    ensure_front_proxy(folder, authority, authority_key, anew)
+    ensure_front_proxy(folder, authority, authority_key, anew, rotation.front_proxy_authorities if rotation else ())
     kubeconfig.write_all(config)
 
 
 def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     certificate, key = folder / "ca.crt", folder / "ca.key"
     if certificate.exists() and key.exists():
-        found, found_key = read_certificate(certificate), read_key(key)
-        if found.public_key() != found_key.public_key():
-            raise Refusal(f"{key} is not the key of {certificate}", PUT_BACK)
+        read_certificate(certificate)
+        try:
+            found = authority_of(certificate.read_text(errors="replace"), found_key := read_key(key))
+        except ValueError:
+            raise Refusal(f"{key} is not the key of {certificate}", PUT_BACK) from None
         now = datetime.datetime.now(datetime.UTC)
         if found.not_valid_before_utc > now:
             raise Refusal(
@@ -125,75 +158,17 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
     return made, made_key
 
 
-def ensure_raft_authority(
-    folder: Path, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey
-) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    """The Raft CA that belongs to this cluster CA."""
-    key = derived_key(authority_key, RAFT_KEY_LABEL)
-    return ensure_derived_authority(folder / f"{raft_ca.AUTHORITY}.crt", RAFT_AUTHORITY_NAME, key, authority), key
-
-
 def ensure_front_proxy(
-    folder: Path, authority: x509.Certificate, authority_key: ec.EllipticCurvePrivateKey, anew: bool = False
+    folder: Path,
+    authority: x509.Certificate,
+    authority_key: ec.EllipticCurvePrivateKey,
+    anew: bool = False,
+    also_trusted: Sequence[str] = (),
 ) -> None:
     """The certificate with which a master tells aggregated API servers who the user is. The cluster's CA must not sign
     it: whoever may get a client certificate could then claim to be anybody."""
-    key = derived_key(authority_key, FRONT_PROXY_KEY_LABEL)
-    issuer = ensure_derived_authority(folder / f"{FRONT_PROXY_AUTHORITY}.crt", FRONT_PROXY_AUTHORITY, key, authority)
+    issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
     ensure_leaf(folder, Leaf("front-proxy-client", "front-proxy-client"), issuer, key, anew)
-
-
-def ensure_derived_authority(
-    path: Path, name: str, key: ec.EllipticCurvePrivateKey, authority: x509.Certificate
-) -> x509.Certificate:
-    """A CA that lasts as long as the cluster's. Each master signs its own copy of the certificate; the copies have the
-    same name and key, and so trust the same certificates."""
-    with suppress(FileNotFoundError, Refusal):  # a missing or damaged one is created again
-        found = read_certificate(path)
-        if found.public_key() == key.public_key() and found.not_valid_after_utc == authority.not_valid_after_utc:
-            return found
-    made = self_signed(name, key, authority.not_valid_before_utc, authority.not_valid_after_utc)
-    write_private(path, made.public_bytes(serialization.Encoding.PEM))
-    return made
-
-
-def derived_key(authority_key: ec.EllipticCurvePrivateKey, label: bytes) -> ec.EllipticCurvePrivateKey:
-    """HKDF-SHA256 of the cluster CA's private key. The output is 128 bits longer than the key, so that the remainder is
-    unbiased."""
-    secret = authority_key.private_numbers().private_value.to_bytes((authority_key.key_size + 7) // 8)
-    derived = HKDF(hashes.SHA256(), length=48, salt=None, info=label).derive(secret)
-    return ec.derive_private_key(int.from_bytes(derived) % (P256_ORDER - 1) + 1, ec.SECP256R1())
-
-
-def self_signed(
-    common_name: str, key: ec.EllipticCurvePrivateKey, not_before: datetime.datetime, not_after: datetime.datetime
-) -> x509.Certificate:
-    """The certificate of a CA."""
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-    usage = x509.KeyUsage(
-        digital_signature=True,
-        key_cert_sign=True,
-        crl_sign=True,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
-    return (
-        x509.CertificateBuilder()
-        .subject_name(name)
-        .issuer_name(name)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(not_before)
-        .not_valid_after(not_after)
-        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-        .sign(key, hashes.SHA256())
-    )
 
 
 def refuse_beginning_anew(folder: Path, missing: Path) -> None:
@@ -211,8 +186,8 @@ def ensure_token_key(folder: Path) -> None:
         refuse_beginning_anew(folder, private)
         key = make_key()
         write_private(private, pem_of_key(key))
-    text = key.public_key().public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
-    if not public.exists() or public.read_bytes() != text:
+    text = pem_of_public_key(key).encode()
+    if not public.exists() or text not in public.read_bytes():
         write_private(public, text)
 
 
@@ -249,9 +224,7 @@ def fits(
         return False
     if certificate.not_valid_after_utc - now < datetime.timedelta(days=LEAF_DAYS) / 3:
         return False
-    try:
-        certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+    if not is_issued_by(certificate, authority) or host_of(certificate) != leaf.host:
         return False
     if [a.value for a in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)] != [leaf.common_name]:
         return False
@@ -264,20 +237,3 @@ def has_names(certificate: x509.Certificate, names: tuple[str, ...]) -> bool:
     except x509.ExtensionNotFound:
         return False
     return set(general_names(names)) <= set(extension.value)
-
-
-def read_certificate(path: Path) -> x509.Certificate:
-    try:
-        return x509.load_pem_x509_certificate(path.read_bytes())
-    except ValueError:
-        raise Refusal(f"{path} is damaged: it contains no certificate", PUT_BACK) from None
-
-
-def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
-    try:
-        key = serialization.load_pem_private_key(path.read_bytes(), None)
-    except ValueError:
-        key = None
-    if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise Refusal(f"{path} is damaged: it contains no ECDSA key", PUT_BACK)
-    return key

@@ -30,7 +30,7 @@ RENEWAL_CHECK_SECONDS = 24 * 3600
 LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
 STAMP_VERSION = 3  # raise it when a release needs other certificates, so that the check of an older one does not count
-CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required")
+CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
 LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
 # what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
 FIRST_FILES = re.compile(r"pki|run|store|\.?(invitation|(masters|config)\.json|(agent|proxy)\.conf)(\..+)?")

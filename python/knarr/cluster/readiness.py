@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from functools import partial
 
 from knarr.cluster.config import Config
-from knarr.cluster.health import node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.health import JOIN_AGAIN, REJECTED, node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import containerd_of, read_state, role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
@@ -14,6 +16,7 @@ from knarr.kits.logs import last_line
 from knarr.kits.process import Process
 
 STALL_SECONDS_MAX = 120.0  # for each step; more than the supervisor allows the server, so that its reason arrives first
+REJECTION_CHECK_SECONDS = 3.0
 
 
 def await_ready(
@@ -36,11 +39,16 @@ def await_ready(
         wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)
 
     def node() -> str:
+        nonlocal checked_at
         if cause := next(filter(None, map(starting, config.processes)), ""):
+            if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # then the agent would wait for ever
+                if why_unavailable(config, "/readyz") == REJECTED:
+                    raise Refusal(REJECTED, JOIN_AGAIN)
+                checked_at = time.monotonic()
             return cause
         return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
 
-    starting = partial(_why_starting, config)
+    starting, checked_at = partial(_why_starting, config), time.monotonic()
     if config.master:
         wait("the API server", lambda: starting("server") or why_unavailable(config, "/readyz"))
         say(f"API server is ready on {config.server_url}")

@@ -12,10 +12,10 @@ from pathlib import Path
 
 from knarr.cluster import pki
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.health import call, failing_as
+from knarr.cluster.health import JOIN_AGAIN, call, failing_as
 from knarr.cluster.prepare import alone
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import LEAF_DAYS, request
+from knarr.kits.certificates import LEAF_DAYS, host_of, is_issued_by, request
 
 NODE_FILES = ("agent", "kubelet", "proxy")
 
@@ -54,17 +54,25 @@ def renew(config: Config, due: bool) -> list[str]:
 
 
 def is_due(config: Config) -> bool:
-    """Whether a node's certificates expire soon, or were issued for an earlier address."""
+    """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
+    if not host_of(pki.read_certificate(config.paths.pki / "proxy.crt")):
+        return True
     if not pki.has_names(pki.read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)):
         return True
     return any(each.days < LEAF_DAYS / 3 for each in listed(config) if each.name in NODE_FILES)
+
+
+def has_current_issuer(config: Config) -> bool:
+    """Whether a node's certificates are from the CA that signs now. Raises Refusal."""
+    authority = pki.read_certificate(config.paths.pki / "ca.crt")
+    return all(is_issued_by(pki.read_certificate(config.paths.pki / f"{name}.crt"), authority) for name in NODE_FILES)
 
 
 def ask_cluster(config: Config) -> None:
     folder: Path = config.paths.pki
     requests = {name: request(pki.read_key(folder / f"{name}.key")) for name in NODE_FILES}
     if pki.read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
-        raise Refusal("this node's certificate has expired", "run `knarr down --purge`, then join again")
+        raise Refusal("this node's certificate has expired", JOIN_AGAIN)
     with failing_as("the cluster refuses"):
         found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
     for name in NODE_FILES:

@@ -1,8 +1,8 @@
 """Fills Secrets of type kubernetes.io/service-account-token with a token for the ServiceAccount in their annotation,
 deletes them together with that ServiceAccount, and takes deleted ones off its list.
 
-The token does not expire, but it is rejected once the Secret is deleted. Source: kubernetes
-`pkg/controller/serviceaccount/tokens_controller.go`.
+The token does not expire, but it is rejected once the Secret is deleted. It is replaced if its key's id is in the
+setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from knarr.controllers.runtime.declare import Controller, Question, Views, Watch
 from knarr.controllers.runtime.objects import SECRETS, SERVICE_ACCOUNTS, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
+from knarr.kits.pem import key_id_of_secret
 
 TYPE: Final = "kubernetes.io/service-account-token"
 _NAME: Final = "kubernetes.io/service-account.name"
@@ -93,7 +94,7 @@ def _settle(views: Views, plan: Plan, secret: Secret) -> None:
     data = {} if secret.place else {"namespace": _encoded(secret.namespace)}
     if ca and secret.ca != _encoded(ca):
         data["ca.crt"] = _encoded(ca)
-    if not secret.token:
+    if not secret.token or key_id_of_secret(secret.token) in views.settings.get("old_token_keys", ()):
         (answer,) = views.ask(_token(secret))
         if isinstance(answer, ApiError):
             plan.requeue_after = _RETRY

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
@@ -26,13 +27,14 @@ PEM = serialization.Encoding.PEM
 @dataclass(frozen=True, slots=True)
 class Leaf:
     """The contents of a certificate. names: DNS names and addresses of a server; empty for a client. both: for servers
-    and clients."""
+    and clients. host: `NAME:TIME`, whose certificate it is and when that host joined, so that it can be revoked."""
 
     file: str
     common_name: str
     organization: str | None = None
     names: tuple[str, ...] = ()
     both: bool = False
+    host: str = ""
 
     @property
     def usages(self) -> list[x509.ObjectIdentifier]:
@@ -71,6 +73,8 @@ def sign(
     subject = [x509.NameAttribute(NameOID.COMMON_NAME, leaf.common_name)]
     if leaf.organization:
         subject.insert(0, x509.NameAttribute(NameOID.ORGANIZATION_NAME, leaf.organization))
+    if leaf.host:
+        subject.insert(0, x509.NameAttribute(NameOID.DN_QUALIFIER, leaf.host))
     now = datetime.datetime.now(datetime.UTC)
     builder = (
         x509.CertificateBuilder()
@@ -114,6 +118,40 @@ def general_names(names: Iterable[str]) -> list[x509.GeneralName]:
         except ValueError:
             made.append(x509.DNSName(name))
     return made
+
+
+def certificate_of(pem: str) -> x509.Certificate:
+    """Raises ValueError."""
+    return x509.load_pem_x509_certificate(pem.encode())
+
+
+def pem_of(certificate: x509.Certificate) -> str:
+    return certificate.public_bytes(PEM).decode()
+
+
+def authority_of(bundle: str, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+    """The certificate of a key among several CAs (PEM). Raises ValueError."""
+    for certificate in x509.load_pem_x509_certificates(bundle.encode()):
+        if certificate.public_key() == key.public_key():
+            return certificate
+    raise ValueError("no certificate of the CA belongs to its key")
+
+
+def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature):
+        return False
+    return True
+
+
+def host_of(certificate: x509.Certificate) -> str:
+    """As in `Leaf`; "" if it names none."""
+    return "".join(str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.DN_QUALIFIER))
+
+
+def pem_of_public_key(key: ec.EllipticCurvePrivateKey) -> str:
+    return key.public_key().public_bytes(PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()
 
 
 def key_hash(certificate: bytes) -> str:

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from knarr import _core
 from knarr.apiserver.routes.join import KEYS, RAFT_CA_LEVEL
 from knarr.cluster import pki, raft_ca, renewal
+from knarr.cluster.authorities import RAFT, derived_key
 from knarr.cluster.config import Config
 from knarr.cluster.prepare import STAMP, digests, prepare
 from knarr.cluster.roles.server import member
@@ -64,7 +65,7 @@ def open_store() -> Iterator[Callable[..., _core.Store]]:
 
 
 def test_the_derivation_of_the_key_never_changes() -> None:
-    derived = pki.derived_key(ec.derive_private_key(1234567890, ec.SECP256R1()), pki.RAFT_KEY_LABEL)
+    derived = derived_key(ec.derive_private_key(1234567890, ec.SECP256R1()), RAFT.label)
     expected = 0xA419F47416F801A74AC8077360AAB1EBF4CF41358BFCDCA31B598837BDE83EB8
     assert derived.private_numbers().private_value == expected
 

@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 from knarr.client import ApiError, NotFound, Resource
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
+from knarr.kits.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
 
 from ..volumes import Token, VolumeError
@@ -159,6 +160,17 @@ class Tokens:
 
     def forget(self, uid: str) -> None:
         self._held = {key: token for key, token in self._held.items() if key[0] != uid}
+
+    def expire_unless(self, key_id: str) -> set[str]:
+        """Make the tokens that another key has signed due for renewal. Returns the uids of their pods."""
+        stale = {key: held for key, held in self._held.items() if key_id_of_token(held.token.value) != key_id}
+        self._held |= {key: _Held(Token(held.token.value, 0.0), held.expires) for key, held in stale.items()}
+        return {key[0] for key in stale}
+
+    def has_other_key(self, uid: str, audience: str, seconds: int, key_id: str) -> bool:
+        """Whether the cached token was signed by another key."""
+        held = self._held.get((uid, audience, seconds))
+        return held is not None and key_id_of_token(held.token.value) != key_id
 
     async def get(self, pod: Mapping[str, Any], audience: str, seconds: int) -> Token:
         """The cached token, or a new one if that is due. If renewal fails, the old token is used as long as it is

@@ -50,6 +50,7 @@ class PodWorker(PodActions):
         super().__init__(shared, pod, sandboxes, containers)
         self._volume_errors: dict[str, str] | None = None
         self._volumes_due = 0.0
+        self._outdated_volumes: set[str] = set()
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
         self.demands = demands(pod)
@@ -284,11 +285,16 @@ class PodWorker(PodActions):
         self._spawn(("volumes", ""), self._setup_volumes())
         return math.inf
 
+    def has_refreshed(self, volume: str) -> bool:
+        """Whether the volume has all changes that this worker has heard of."""
+        return self._volumes_due > 0 and ("volumes", "") not in self._doing and volume not in self._outdated_volumes
+
     async def _setup_volumes(self) -> None:
         shared = self._shared
         shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
         await shared.objects.synced(self.uid)
         errors = await self._volumes.setup(unused(self.pod))
+        self._outdated_volumes = set(errors)
         if not errors:
             # what failed is tried again after a pause, its renewal, that may be overdue, with it
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())

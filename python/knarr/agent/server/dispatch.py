@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from knarr._core import NodeServer
+
 log = logging.getLogger(__name__)
 
 CERTIFICATE_CHECK_SECONDS = 10.0
@@ -79,7 +81,7 @@ class NodeApi:
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
         self._config, self._bridge = config, Bridge(handlers, access)
-        self._stop: Callable[[], None] | None = None
+        self._server: NodeServer | None = None
         self._tasks = TaskSet("node-certificate")
 
     def start(self, health: TaskHealth | None = None) -> None:
@@ -96,9 +98,19 @@ class NodeApi:
         except (OSError, ValueError) as error:
             hint = f"if another kubelet or agent uses this address, choose a port other than {config.port}"
             raise AgentError(f"the node server cannot start: {error}", hint) from None
-        self._stop = server.stop
+        self._server = server
         renew = partial(self._renew, config.tls_cert, server.reload_certificate)
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
+
+    def reload(self) -> None:
+        """Use the certificate and the clients' CA that the files have now. Raises OSError, ValueError."""
+        if self._server is not None:
+            self._server.reload_certificate()
+
+    def revoke(self, host: str, valid_from: int) -> None:
+        """Reject the certificates of a host that joined before that time."""
+        if self._server is not None:
+            self._server.revoke(host, valid_from)
 
     async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
         """New connections are shown the certificate that the file has by now."""
@@ -117,6 +129,6 @@ class NodeApi:
 
     async def close(self) -> None:
         await self._tasks.close()
-        if self._stop is not None:
-            await asyncio.to_thread(self._stop)
+        if self._server is not None:
+            await asyncio.to_thread(self._server.stop)
         await self._bridge.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import Any
@@ -14,6 +14,7 @@ from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists
+from knarr.kits.pem import blocks
 
 Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
@@ -190,15 +191,18 @@ def publish(local: Local, masters: list[str], port: int) -> None:
     put(local, slice_, ("endpoints", "ports"))
 
 
-def publish_client_ca(local: Local, authority: str, front_proxy_authority: str = "") -> None:
+def publish_client_ca(
+    local: Local, authority: str, front_proxy_authority: str = "", prune: Callable[[str], str] = str
+) -> None:
     """Tell servers that are built on k8s.io/apiserver whose client certificates to accept, and whose headers about the
-    user. What others have added to the ConfigMap stays."""
+    user. What others have added to the ConfigMap stays. prune: takes retired CAs out of a bundle."""
     metadata = {"name": "extension-apiserver-authentication", "namespace": "kube-system"}
     desired = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
     data = dict((local.get(desired) or {}).get("data") or {})
-    for key, certificate in (("client-ca-file", authority), ("requestheader-client-ca-file", front_proxy_authority)):
-        if certificate not in data.get(key, ""):
-            data[key] = certificate + data.get(key, "")
+    for key, bundle in (("client-ca-file", authority), ("requestheader-client-ca-file", front_proxy_authority)):
+        if bundle:
+            present = prune(data.get(key, ""))
+            data[key] = "".join(each for each in blocks(bundle) or [bundle] if each not in present) + present
     for key, value in REQUEST_HEADERS.items() if front_proxy_authority else ():
         values = _json_list(data.get(key, "[]"))
         if value not in values:

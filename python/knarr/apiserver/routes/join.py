@@ -8,6 +8,7 @@ invitation to the group of masters.
 
 Each name belongs to one host, which is recorded in the node's Lease. So if two hosts join at the same time with the
 same name, one is refused, even at different masters. A token for nodes never gets the name of a node that is alive.
+The host that had the name before loses its access (apiserver/hosts.py).
 """
 
 from __future__ import annotations
@@ -22,11 +23,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from knarr.apiserver import hosts
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
 
 if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
+
     from knarr.apiserver.server import ApiServer
 
 JOIN, CERTIFICATES, LEAVE = "/knarr/v1/join", "/knarr/v1/certificates", "/knarr/v1/leave"
@@ -34,10 +38,13 @@ NODE_PREFIX = "system:node:"
 ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
 MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
+ROTATION = "rotation.state"  # in pki, once a key has been replaced
 RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
+REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
 LEASE_SECONDS = 40  # as nodes say of their own: after it a name may be another's
 
 
@@ -60,13 +67,16 @@ def join(server: ApiServer, request: Request) -> Response:
     refuse_unreachable(address)
     told: Object = {"settings": dict(server.settings), "masters": masters(server)}
     if member is None:
-        told["certificates"] = signed(server, name, address, asked)
+        keys = requested_keys(server, name, address, asked)
         claim(server, name, address, may_replace=False)
+        joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
+        told["certificates"] = signed(server, name, address, keys, joined)
+        told["authorities"] = (pki_dir(server) / "ca.crt").read_text()
         return answer(request, told)
     refuse_taken(server, name, address)
     claim(server, name, address, may_replace=True)  # with the CA's key, a master can be any node anyway
-    told["keys"] = {file: (pki_dir(server) / file).read_text() for file in KEYS}
     if server.shares:
+        told["keys"] = admit_master(server, name, asked)
         told["store"] = server.shares
         return answer(request, told | keys_for_new_master(server))
     try:
@@ -75,8 +85,19 @@ def join(server: ApiServer, request: Request) -> Response:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
+    told["keys"] = admit_master(server, name, asked)
     told["raftCARequired"] = requires_raft_ca(server)
     return answer(request, told | keys_for_new_master(server))  # last: from now on, a rotation waits for this master
+
+
+def admit_master(server: ApiServer, name: str, asked: Object) -> dict[str, str]:
+    """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
+    folder, files = pki_dir(server), {}
+    if asked.get("raftCA"):  # the certificates of an older version do not say when it joined
+        joined = hosts.admit(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
+        files["joined"] = f"{name}:{joined}"
+    # the state last: it is written first, and brings files that are one stage behind up to date
+    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION) if (folder / file).exists()}
 
 
 def requires_raft_ca(server: ApiServer) -> bool:
@@ -96,17 +117,20 @@ def renew(server: ApiServer, request: Request) -> Response:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
-    certificates = signed(server, name, address, asked)
+    joined = "".join(request.user.extra.get(hosts.JOINED, ())[:1])
+    keys = requested_keys(server, name, address, asked)
+    certificates = signed(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
     record_address(server, name, address)
     return answer(request, {"certificates": certificates})
 
 
 def leave(server: ApiServer, request: Request) -> Response:
-    """POST /knarr/v1/leave: delete the Node of a removed host. A node may do this only for itself."""
+    """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
     asked = request.object("knarr.dev/v1", "Departure")
     name = text(asked, "name")
     if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
+    is_master = CONTROL_PLANE in (node_of(server, name) or {}).get("metadata", {}).get("labels", {})
     for group, version, plural, namespace in (
         ("", "v1", "nodes", ""),
         ("coordination.k8s.io", "v1", "leases", "kube-node-lease"),
@@ -116,7 +140,15 @@ def leave(server: ApiServer, request: Request) -> Response:
         except StatusError as error:
             if error.code != 404:
                 raise
+    # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
+    stays = [each for each in server.store.members()[1] if not server.shares or is_own(server, each)]
+    if len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) and all(each["name"] != name for each in stays):
+        hosts.revoke(server.local, name, is_master)
     return answer(request, {"name": name})
+
+
+def is_own(server: ApiServer, member: Object) -> bool:
+    return bool(member["id"] == server.store.standing()["member"])
 
 
 def text(asked: Object, field: str) -> str:
@@ -167,32 +199,41 @@ def refuse_unreachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def signed(server: ApiServer, name: str, address: str, asked: Object) -> dict[str, str]:
-    """A node's certificates for the keys in its signing requests. Raises StatusError."""
-    from cryptography import x509
+def requested_keys(server: ApiServer, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
+    """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
+    StatusError."""
+    from knarr.kits.certificates import requested_key
+
+    pki_dir(server)
+    requests = asked.get("requests")
+    files = sorted(leaf.file for leaf in node_leaves(name, address))
+    if not isinstance(requests, dict) or sorted(requests) != files:
+        raise StatusError.bad_request(f"requests must be {', '.join(files)}")
+    # each master's own certificate contains only its own names
+    members = server.store.members()[1]
+    addresses = [each["address"].rpartition(":")[0].strip("[]") for each in members]
+    refuse_taken(server, name, address, [*(each["name"] for each in members), *addresses])
+    try:
+        return {file: requested_key(str(requests[file])) for file in files}
+    except ValueError as cause:
+        raise StatusError.bad_request(f"requests: {cause}") from None
+
+
+def signed(
+    server: ApiServer, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
+) -> dict[str, str]:
+    """A node's certificates for these keys. Raises StatusError."""
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-    from knarr.kits.certificates import PEM, requested_key, sign
+    from knarr.kits.certificates import authority_of, pem_of, sign
 
     folder = pki_dir(server)
-    requests = asked.get("requests")
-    leaves = node_leaves(name, address)
-    if not isinstance(requests, dict) or set(requests) != {leaf.file for leaf in leaves}:
-        raise StatusError.bad_request(f"requests must be {', '.join(sorted(leaf.file for leaf in leaves))}")
-    # each master's own certificate contains only its own names
-    members = server.store.members()[1]
-    hosts = [each["address"].rpartition(":")[0].strip("[]") for each in members]
-    refuse_taken(server, name, address, [*(each["name"] for each in members), *hosts])
-    authority = x509.load_pem_x509_certificate((folder / "ca.crt").read_bytes())
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise StatusError.internal("the certificate authority's key is not an ECDSA key")
-    try:
-        keys = {leaf.file: requested_key(str(requests[leaf.file])) for leaf in leaves}
-    except ValueError as cause:
-        raise StatusError.bad_request(f"requests: {cause}") from None
-    return {leaf.file: sign(leaf, keys[leaf.file], authority, key).public_bytes(PEM).decode() for leaf in leaves}
+    authority, leaves = authority_of((folder / "ca.crt").read_text(), key), node_leaves(name, address, joined)
+    return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
 
 
 def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[str] = ()) -> None:
@@ -220,15 +261,15 @@ def pki_dir(server: ApiServer) -> Path:
     return Path(server.pki_dir)
 
 
-def node_leaves(name: str, address: str) -> list[Any]:
+def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     """The contents of a node's certificates: for its agent, its server and its service proxy."""
     from knarr.kits.certificates import Leaf
 
-    user = f"{NODE_PREFIX}{name}"
+    user, host = f"{NODE_PREFIX}{name}", f"{name}:{joined}"
     return [
-        Leaf("agent", user, "system:nodes"),
-        Leaf("kubelet", user, "system:nodes", (name, address)),
-        Leaf("proxy", "system:kube-proxy"),
+        Leaf("agent", user, "system:nodes", host=host),
+        Leaf("kubelet", user, "system:nodes", (name, address), host=host),
+        Leaf("proxy", "system:kube-proxy", host=host),
     ]
 
 

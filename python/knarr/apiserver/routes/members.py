@@ -6,11 +6,14 @@ These are for administrators, and for the command line on a master itself.
 from __future__ import annotations
 
 import threading
+import time
 import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from knarr.apiserver import hosts
 from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.routes.join import is_own
 from knarr.errors import StatusError
 from knarr.kits.paths import write_atomic
 
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
 
 MEMBERS, SNAPSHOTS = "/knarr/v1/members", "/knarr/v1/snapshots"
+ELECTION_SECONDS_MAX = 20.0
 
 
 def listed(server: ApiServer, request: Request) -> Response:
@@ -34,18 +38,37 @@ def size_of(stats: Object) -> list[int]:
 
 
 def remove(server: ApiServer, request: Request) -> Response:
-    """DELETE /knarr/v1/members/{name}"""
+    """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
     name = request.params["name"]
     found = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if found is None:
         raise StatusError.not_found("", "members", name)
+    revokes = "leaving" not in request.query and not server.shares
+    has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
+    if revokes and has_others and is_own(server, found):  # afterwards this server cannot write
+        hosts.revoke(server.local, name, is_master=True)
     try:
         server.store.remove_member(found["id"])
     except ValueError as cause:
         raise StatusError.bad_request(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(str(cause)) from None
+    if revokes and not is_own(server, found):
+        revoke(server, name)
     return answer(request, found)
+
+
+def revoke(server: ApiServer, name: str) -> None:
+    """The removed member may have been the leader, so wait for the next one. Raises StatusError."""
+    end = time.monotonic() + ELECTION_SECONDS_MAX
+    while True:
+        try:
+            return hosts.revoke(server.local, name, is_master=True)
+        except StatusError as error:
+            if error.code < 500 or time.monotonic() > end:
+                what = f"{name} is no longer a member, but keeps its access until `knarr host remove {name}`"
+                raise StatusError.internal(f"{what}: {error}") from None
+        time.sleep(0.1)
 
 
 def save(server: ApiServer, request: Request) -> Response:

@@ -36,6 +36,8 @@ def list_(data_dir: str | None, output: str | None) -> None:
 @options.data_dir
 @click.argument("name")
 def remove(data_dir: str | None, name: str) -> None:
-    """Remove a master permanently. Its Node stays: delete that with `kubectl delete node`."""
-    group.remove(load(data_dir), name)
+    """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
+    config = load(data_dir)
+    group.remove(config, name)
+    click.echo(group.advice_after_master(config, name), err=True)
     click.echo(f"member {name} removed")

@@ -10,7 +10,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.agent import AgentConfig, AgentError, run
-from knarr.cluster import kubeconfig, log_config, masters, node_netns, node_settings, notify, registration
+from knarr.cluster import (
+    key_followers,
+    kubeconfig,
+    log_config,
+    masters,
+    node_netns,
+    node_settings,
+    notify,
+    registration,
+)
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
@@ -70,9 +79,12 @@ def for_cluster(config: Config) -> None:
     async def follow_masters(_companion: Companion) -> None:
         await masters.follow(config, heard)
 
+    async def follow_keys(companion: Companion) -> None:
+        await key_followers.follow_on_node(config, companion)
+
     # hollow pods have no network
     with node_netns.claimed(config) if config.real else nullcontext():
-        start(agent, paths.kubeconfig("proxy"), dns, (follow_masters,))
+        start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_keys))
 
 
 def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Sequence[CompanionTask] = ()) -> None:

@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
-from knarr.cluster import notify
+from collections.abc import Coroutine
+from typing import Any
+
+from knarr.cluster import key_followers, notify, rotation_state
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.controllers.runtime import RunConfig, run
+from knarr.controllers.runtime.main import run_until_outdated
 
 
 def for_cluster(config: Config) -> None:
-    """Run next to this machine's server until SIGTERM."""
+    """Run next to this machine's server until SIGTERM. They start again at each stage of a key rotation."""
+
+    def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
+        serial = key_followers.loaded(config, "server")  # before the files, which are then at least as new
+        return _configured(config, serial), key_followers.server_moved_on(config, serial)
+
+    run_until_outdated(configure)
+
+
+def _configured(config: Config, serial: int) -> RunConfig:
+    def ready() -> None:
+        notify.ready()
+        key_followers.mark_loaded(config, "controllers", serial)
+
     paths, endpoint = config.paths, config.control_plane_endpoint
-    run(
-        RunConfig(
-            kubeconfig=str(paths.kubeconfig("controllers")),
-            root_ca=str(paths.pki / "ca.crt"),
-            beside_server=True,
-            on_ready=notify.ready,
-            settings={
-                "node_grace_seconds": config.node_monitor_grace_period,
-                "signing_key": (paths.pki / "ca.key").read_text(),
-                "server_url": f"https://{endpoint}" if endpoint else config.server_url,
-            },
-        )
+    rotation = rotation_state.own(paths.pki)
+    return RunConfig(
+        kubeconfig=str(paths.kubeconfig("controllers")),
+        root_ca=str(paths.pki / "ca.crt"),
+        beside_server=True,
+        on_ready=ready,
+        settings={
+            "node_grace_seconds": config.node_monitor_grace_period,
+            "signing_key": (paths.pki / "ca.key").read_text(),
+            "server_url": f"https://{endpoint}" if endpoint else config.server_url,
+            "old_token_keys": rotation.old_token_keys if rotation else [],
+        },
     )
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.routes.join import requires_raft_ca
-from knarr.cluster import log_config, master_node, notify, raft_ca, security, stores
+from knarr.cluster import key_followers, log_config, master_node, notify, raft_ca, security, stores
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
@@ -66,8 +66,11 @@ def run(config: Config) -> None:
         raise Refusal(str(error), error.hint) from None
     if config.store:
         write_private(config.paths.external, b"")
+    keys = key_followers.ServerFollower(config, server, options)
     try:
+        keys.catch_up()
         server.start(options)
+        keys.start(stop)
         finish_migration(server, config)
         supervised = notify.awaited()
         notify.ready()
@@ -82,9 +85,12 @@ def run(config: Config) -> None:
             server.publish()
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now
+        keys.raise_if_missed()
     except OpenError as error:
         raise Refusal(str(error), error.hint) from None
     finally:
+        stop.set()
+        keys.join()
         server.stop()
 
 

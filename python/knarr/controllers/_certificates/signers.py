@@ -20,7 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from knarr.client.protocol import Object
 from knarr.controllers._certificates import CLIENT, KUBELET_SERVING
-from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, load_single_request
+from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, authority_of, load_single_request
 
 _RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
 _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins with this group gets the CA's key
@@ -61,10 +61,10 @@ class Rejected(Exception):
 def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
     """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
     (subject, names, public_key), usages = _validated(spec), spec["usages"]
-    authority = x509.load_pem_x509_certificate(authority_pem.encode())
     key = load_pem_private_key(key_pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("the CA's key is not an ECDSA key")
+    authority = authority_of(authority_pem, key)
     if authority.not_valid_after_utc <= now:
         raise ValueError(f"the CA expired at {authority.not_valid_after_utc}")
     purpose = ExtendedKeyUsageOID.CLIENT_AUTH if _CLIENT_AUTH in usages else ExtendedKeyUsageOID.SERVER_AUTH

@@ -62,12 +62,36 @@ class RunConfig:
 
 def run(config: RunConfig) -> None:
     """Blocks until SIGTERM or SIGINT. Raises LostLease, OSError, ConfigError."""
+    _run(serve(config))
+
+
+def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, Any, None]]]) -> None:
+    """Like `run`, and starts again with a new configuration whenever the coroutine that came with the last returns."""
+
+    async def serve_each() -> None:
+        stop = _stop_on_signals()
+        while not stop.is_set():
+            config, outdated = configure()
+            await _until(outdated, serve(config, stop))
+
+    _run(serve_each())
+
+
+def _run(work: Coroutine[Any, Any, None]) -> None:
     try:
         import uvloop
     except ImportError:
-        asyncio.run(serve(config))
+        asyncio.run(work)
     else:
-        uvloop.run(serve(config))
+        uvloop.run(work)
+
+
+def _stop_on_signals() -> asyncio.Event:
+    stop = asyncio.Event()
+    if threading.current_thread() is threading.main_thread():  # no other thread gets signals
+        for number in (signal.SIGTERM, signal.SIGINT):
+            asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    return stop
 
 
 async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
@@ -76,10 +100,7 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
     if config.servers:
         connection = connection.with_servers(*config.servers)
     if stop is None:
-        stop = asyncio.Event()
-        if threading.current_thread() is threading.main_thread():  # no other thread gets signals
-            for number in (signal.SIGTERM, signal.SIGINT):
-                asyncio.get_running_loop().add_signal_handler(number, stop.set)
+        stop = _stop_on_signals()
     async with HttpClient(connection, user_agent="knarr-controllers") as client:
         if not config.leader_elect:
             return await lead(None, stop, lambda: _work(config, connection, client, lambda: True))

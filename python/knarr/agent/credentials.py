@@ -1,0 +1,53 @@
+"""What the agent does when the cluster replaces its keys or removes a host."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from .errors import AgentError
+from .pods.referenced_objects import Tokens
+from .pods.worker import PodWorker
+from .server.dispatch import NodeApi
+from .volumes.projected import TOKEN_SECONDS
+
+POLL_SECONDS = 0.1
+WRITE_SECONDS_MAX = 30.0  # then the pods that still have an old token are reported
+PODS_SHOWN_MAX = 5
+
+
+class Credentials:
+    """The certificates of the node's server, and the tokens of its pods. workers: by uid."""
+
+    def __init__(self, api: NodeApi, tokens: Tokens, workers: Mapping[str, PodWorker]) -> None:
+        self._tokens, self._workers = tokens, workers
+        self.reload, self.revoke = api.reload, api.revoke
+
+    def renew_tokens(self, key_id: str) -> None:
+        """Begin to replace the tokens that another key has signed."""
+        for uid in self._tokens.expire_unless(key_id) & self._workers.keys():
+            self._workers[uid].objects_changed()
+
+    async def tokens_written(self, key_id: str) -> None:
+        """Return when all running pods have tokens of this key in their volumes. Raises AgentError after a while."""
+        end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
+        while behind := [worker.pod["metadata"] for worker in self._workers.values() if self._lags(worker, key_id)]:
+            if asyncio.get_running_loop().time() > end:
+                names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
+                raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
+            await asyncio.sleep(POLL_SECONDS)
+
+    def _lags(self, worker: PodWorker, key_id: str) -> bool:
+        return worker.is_running() and any(
+            not worker.has_refreshed(volume) or self._tokens.has_other_key(worker.uid, audience, seconds, key_id)
+            for volume, audience, seconds in _projected_tokens(worker.pod)
+        )
+
+
+def _projected_tokens(pod: Mapping[str, Any]) -> Iterator[tuple[str, str, int]]:
+    """The volume, audience and lifetime of each."""
+    for volume in pod["spec"].get("volumes") or ():
+        for source in (volume.get("projected") or {}).get("sources") or ():
+            if token := source.get("serviceAccountToken"):
+                yield volume["name"], token.get("audience") or "", int(token.get("expirationSeconds") or TOKEN_SECONDS)

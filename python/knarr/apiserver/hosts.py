@@ -1,0 +1,94 @@
+"""Which host holds a name, and so whose certificates are valid.
+
+A host's certificates state when it joined. The gateway rejects those that are earlier than `valid-from` in the Secret
+kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes cannot read these Secrets, so the latest removals are also
+listed in kube-system/knarr-keys, for their own port.
+"""
+
+from __future__ import annotations
+
+import base64
+import time
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from knarr.apiserver.local import Local, Object
+from knarr.errors import AlreadyExists, Conflict
+
+NAMESPACE: Final = "kube-system"
+KEYS_SECRET: Final = "knarr-keys"
+SECRET_PREFIX: Final = "knarr-host-"
+JOINED: Final = "knarr.dev/joined"  # in a node's `extra`
+REMOVED_MASTER, REMOVED_NODE = "removed-master.", "removed-node."  # prefixes of keys in KEYS_SECRET
+REMOVALS_MAX: Final = 200  # of each of the two; every change is sent to all nodes
+_TRIES_MAX: Final = 20
+
+Data = dict[str, str]
+
+
+def admit(local: Local, name: str, is_master: bool, replaces: bool) -> int:
+    """Give a name to a new host, and return the time for its certificates. replaces: whether the name has a Node.
+    Raises StatusError."""
+    known = _read(local, SECRET_PREFIX + name)
+    valid_from = _later(known)
+    if known.get("role") or (replaces and not known):
+        _tell_nodes(local, name, known.get("role", "master") == "master", valid_from)
+    return _set(local, name, valid_from, "master" if is_master else "node")
+
+
+def revoke(local: Local, name: str, is_master: bool) -> None:
+    """Reject all that the holders of a name were given so far. Raises StatusError."""
+    known = _read(local, SECRET_PREFIX + name)
+    valid_from = _later(known) + 1
+    _tell_nodes(local, name, is_master or known.get("role") == "master", valid_from)
+    _set(local, name, valid_from, "")  # last, because it ends the connection of a host that removes itself
+
+
+def _later(known: Data) -> int:
+    """Now, unless the clock of another master was ahead."""
+    before = known.get("valid-from", "")
+    return max(int(time.time()), int(before) + 1 if before.isdecimal() else 0)
+
+
+def _set(local: Local, name: str, valid_from: int, role: str) -> int:
+    def change(known: Data) -> Data:
+        return {"valid-from": str(max(valid_from, _later(known))), "role": role}
+
+    return int(_change(local, SECRET_PREFIX + name, change)["valid-from"])
+
+
+def _tell_nodes(local: Local, name: str, is_master: bool, valid_from: int) -> None:
+    prefix = REMOVED_MASTER if is_master else REMOVED_NODE
+
+    def change(known: Data) -> Data:
+        data = known | {prefix + name: str(valid_from)}
+        listed = sorted((key for key in data if key.startswith(prefix)), key=data.__getitem__)
+        return {key: value for key, value in data.items() if key not in listed[:-REMOVALS_MAX]}
+
+    _change(local, KEYS_SECRET, change)
+
+
+def _secret(name: str) -> Object:
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": NAMESPACE}}
+
+
+def _data(secret: Mapping[str, Object] | None) -> Data:
+    encoded = (secret or {}).get("data") or {}
+    return {key: base64.b64decode(value).decode(errors="replace") for key, value in encoded.items()}
+
+
+def _read(local: Local, name: str) -> Data:
+    return _data(local.get(_secret(name)))
+
+
+def _change(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
+    """Create or update a Secret, again if somebody else was faster."""
+    for _ in range(_TRIES_MAX):
+        found = local.get(_secret(name))
+        data = change(_data(found))
+        try:
+            (local.update if found else local.create)((found or _secret(name)) | {"data": {}, "stringData": data})
+        except (AlreadyExists, Conflict):
+            continue
+        return data
+    raise Conflict(f"the Secret {NAMESPACE}/{name} keeps changing", {"retryAfterSeconds": 1})

@@ -1,0 +1,99 @@
+"""knarr keys: replaces the CA and the key of ServiceAccount tokens."""
+
+from __future__ import annotations
+
+import json
+
+import click
+
+from knarr.cli import options
+from knarr.cluster import lifecycle
+from knarr.cluster.config import load
+from knarr.cluster.node_settings import duration_seconds
+from knarr.cluster.rotation_state import CA, KEYS, RENEWED, RETIRED
+
+RETIRE = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
+
+
+def seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
+    found = duration_seconds(text)
+    if found is None:
+        raise click.BadParameter(f"{text!r} is not a duration such as 90s or 5m")
+    return found
+
+
+timeout = click.option(
+    "--timeout",
+    default="5m",
+    show_default=True,
+    metavar="DURATION",
+    callback=seconds,
+    help="Give up when a stage makes no progress for this long.",
+)
+skip = click.option(
+    "--skip",
+    multiple=True,
+    metavar="NAME",
+    help="Do not wait for this node, or this NAMESPACE/NAME. It may contain `*`, and be repeated.",
+)
+
+
+@click.group()
+def command() -> None:
+    """Replace the CA and the key of ServiceAccount tokens while the cluster runs."""
+
+
+@command.command()
+@options.data_dir
+@click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
+def status(data_dir: str | None, output: str | None) -> None:
+    """Show the stage of the last rotation, and who has not followed it."""
+    from knarr.cluster import rotation
+
+    found = rotation.status(load(data_dir))
+    if output == "json":
+        click.echo(json.dumps(found, indent=1))
+    elif found["stage"] is None:
+        click.echo("no key has been replaced")
+    else:
+        click.echo(f"keys     {', '.join(found['keys'])}\nstarted  {found['started']}\nstage    {found['stage']}")
+        for each in found["behind"]:
+            click.echo(f"behind   {rotation.Laggard(**each)}")
+        if found["stage"] != RETIRED:
+            click.echo(f"next     knarr keys {'retire' if found['stage'] == RENEWED else 'rotate'}")
+
+
+@command.command()
+@options.data_dir
+@click.argument("keys", nargs=-1, type=click.Choice(KEYS))
+@click.option("--pause", is_flag=True, help="Stop when the new keys are trusted, before they sign.")
+@timeout
+@skip
+def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: float, skip: tuple[str, ...]) -> None:
+    """Put new keys into use, by default both, or continue an interrupted rotation. The old ones stay valid."""
+    from knarr.cluster.rotation import Driver
+
+    state = Driver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).rotate(keys, pause)
+    if state.stage != RETIRED:
+        click.echo(RETIRE if state.stage == RENEWED else "run `knarr keys rotate` to continue")
+
+
+@command.command()
+@options.data_dir
+@click.option(
+    "--grace",
+    default="2m",
+    show_default=True,
+    metavar="DURATION",
+    callback=seconds,
+    help="How long pods must have had their new tokens.",
+)
+@timeout
+@skip
+def retire(data_dir: str | None, grace: float, timeout: float, skip: tuple[str, ...]) -> None:
+    """Stop accepting the old keys, and all that they have signed."""
+    from knarr.cluster.rotation import Driver
+
+    state = Driver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).retire(grace)
+    restart = ", and restart pods that have read the old CA" if CA in state.keys else ""
+    click.echo(f"save a new snapshot{restart}")

@@ -1,0 +1,315 @@
+"""`knarr keys`: takes a rotation through its stages (rotation_state.py), and says who has not followed.
+
+It keeps nothing but the cluster's Secret, and writes that only if nobody else has since it was read. So it can be
+killed at any moment, and continued on any master.
+"""
+
+from __future__ import annotations
+
+import datetime
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Any
+from urllib.parse import urlencode
+
+from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
+from knarr.cluster import keyring, rotation_state, tokens
+from knarr.cluster.config import Config
+from knarr.cluster.group import group
+from knarr.cluster.health import call, failing_as, failing_tasks
+from knarr.cluster.prepare import alone
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.registration import CONTROL_PLANE
+from knarr.cluster.rotation_state import (
+    ANNOTATION,
+    CA,
+    FIELD,
+    KEYS,
+    NAMESPACE,
+    RENEWED,
+    RETIRED,
+    SECRET,
+    SERVICE_ACCOUNT,
+    SIGNING,
+    TRUSTED,
+    Rotation,
+)
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.pem import key_id_of_secret
+
+SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
+FOLLOWED = "followed"  # in the Secret: SERIAL:TIME, since when all have followed the stage `renewed`
+ROTATION_LEVEL = 5  # the feature level whose masters follow a rotation
+PAGE = 500
+POLL_SECONDS = 0.25
+SHOWN_MAX = 5
+OUTCOMES = {
+    TRUSTED: "all hosts trust the new keys",
+    SIGNING: "the masters sign with the new keys",
+    RENEWED: "hosts and pods have new credentials",
+    RETIRED: "the old keys are no longer accepted",
+}
+BEHIND = "start the host, remove it with `knarr host remove NAME`, or leave out a node or an object with --skip NAME"
+Object = dict[str, Any]
+Say = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Laggard:
+    """A host or an object that has not followed a stage. kind: master, node, ConfigMap or Secret."""
+
+    kind: str
+    name: str
+    reason: str
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name} {self.reason}"
+
+
+@dataclass(frozen=True, slots=True)
+class Published:
+    """The newest state that this master can verify. secret: None if it does not exist. is_lost: the Secret lacks the
+    state, which is this master's copy."""
+
+    secret: Object | None
+    state: Rotation | None
+    is_lost: bool = False
+
+
+def published(config: Config) -> Published:
+    """Raises ApiError, Refusal."""
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+    pki = config.paths.pki
+    own = rotation_state.own(pki)  # first, so that it cannot be newer by chance
+    try:
+        secret = call(config, "GET", f"{SECRETS}/{SECRET}")
+    except NotFound:
+        secret = None
+    document = rotation_state.document_in(secret)
+    try:
+        is_own = document == rotation_state.own_document(pki)
+        state = rotation_state.parsed(document) if is_own else keyring.verified(pki, document)
+    except ValueError:
+        state = None
+    if own is not None and (state is None or state.serial < own.serial):
+        return Published(secret, own, is_lost=True)
+    return Published(secret, state)
+
+
+def _write(config: Config, found: Published, data: dict[str, str]) -> None:
+    """Raises Conflict or AlreadyExists if the Secret has changed since it was read."""
+    if found.secret is None:
+        body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": data}
+        call(config, "POST", SECRETS, body)
+    else:
+        call(config, "PUT", f"{SECRETS}/{SECRET}", found.secret | {"stringData": data})
+
+
+def _listed(config: Config, path: str, **query: str) -> Iterator[Object]:
+    while True:
+        page = call(config, "GET", f"{path}?{urlencode(query | {'limit': str(PAGE)})}")
+        yield from page["items"]
+        if not page["metadata"].get("continue"):
+            return
+        query["continue"] = page["metadata"]["continue"]
+
+
+def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> list[Laggard]:
+    """The hosts that have not reported a serial, masters first."""
+    found = [Laggard("master", name, "has no Node") for name in masters - {node["metadata"]["name"] for node in nodes}]
+    for node in nodes:
+        name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION)
+        if reported == str(serial):
+            continue
+        conditions = {each["type"]: each for each in node.get("status", {}).get("conditions") or ()}
+        reason = "has not followed" if reported else "has not followed (is it down, or does it run an older version?)"
+        if conditions.get("Ready", {}).get("status") == "Unknown":
+            reason = "is down"
+        elif failing := failing_tasks(conditions):
+            reason = f"has not followed ({failing})"
+        found.append(Laggard("master" if name in masters else "node", name, reason))
+    return sorted(found, key=lambda each: (each.kind, each.name))
+
+
+def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
+    def name(item: Object) -> str:
+        return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
+
+    if CA in state.keys:
+        namespaces = _listed(config, "/api/v1/namespaces", fieldSelector="status.phase=Terminating")
+        ending = {each["metadata"]["name"] for each in namespaces}
+        for item in _listed(config, "/api/v1/configmaps", fieldSelector="metadata.name=kube-root-ca.crt"):
+            is_current = (item.get("data") or {}).get("ca.crt") == "".join(state.authorities)
+            if not is_current and item["metadata"]["namespace"] not in ending:
+                yield Laggard("ConfigMap", name(item), "is not updated")
+    if old := state.old_token_keys:
+        for item in _listed(config, "/api/v1/secrets", fieldSelector="type=kubernetes.io/service-account-token"):
+            if key_id_of_secret((item.get("data") or {}).get("token")) in old:
+                yield Laggard("Secret", name(item), "is immutable" if item.get("immutable") else "has an old token")
+
+
+def behind(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
+    """Who has not followed. skipped: patterns of names; no master can be skipped. Raises ApiError, Refusal."""
+
+    def counts(each: Laggard) -> bool:
+        return each.kind == "master" or not any(fnmatchcase(each.name, pattern) for pattern in skipped)
+
+    masters = {each["name"] for each in group(config)["members"]}
+    nodes = list(_listed(config, "/api/v1/nodes"))
+    if config.store:  # there only running masters are members
+        masters |= {each["metadata"]["name"] for each in nodes if CONTROL_PLANE in each["metadata"].get("labels", {})}
+    hosts = list(filter(counts, hosts_behind(nodes, masters, state.serial)))
+    return hosts or list(filter(counts, _objects_behind(config, state)))
+
+
+def _summary(laggards: Sequence[Laggard]) -> str:
+    more = f"; and {len(laggards) - SHOWN_MAX} more" if len(laggards) > SHOWN_MAX else ""
+    return "; ".join(map(str, laggards[:SHOWN_MAX])) + more
+
+
+@dataclass(frozen=True, slots=True)
+class Driver:
+    """Takes a rotation forward. seconds: how long a stage may make no progress. skipped: as for `behind`."""
+
+    config: Config
+    say: Say
+    seconds: float
+    skipped: Sequence[str] = ()
+
+    def rotate(self, keys: Sequence[str], pause: bool) -> Rotation:
+        """Start a rotation, or continue the present one, until all have followed `renewed`; with pause, `trusted`.
+        keys: empty for all, or for those of the present rotation. Raises Refusal."""
+        keys = [key for key in KEYS if key in keys]
+        state = self._read()
+        if state is None or state.stage == RETIRED:
+            if not self.config.store and group(self.config)["standing"]["level"] < ROTATION_LEVEL:
+                raise Refusal("a master runs an older version of knarr", "upgrade all masters first")
+            with alone(self.config.paths.data_dir):
+                first = keyring.first_stage(self.config.paths.pki, keys or KEYS, state)
+            state = self._publish(state, first)
+        if keys and keys != state.keys:
+            raise Refusal(
+                f"a rotation of {' and '.join(state.keys)} is in progress",
+                "finish it with `knarr keys rotate` and `knarr keys retire`",
+            )
+        self._await_followers(state)
+        while state.stage in (TRUSTED, SIGNING) and not pause:
+            state = self._publish(state, keyring.next_stage(state))
+            self._await_followers(state)
+        if state.stage == RENEWED:
+            self._followed_since(state)
+        return state
+
+    def retire(self, grace_seconds: float) -> Rotation:
+        """The last stage. grace_seconds: how long pods must have had their new tokens. Raises Refusal."""
+        state = self._read()
+        if state is None or state.stage in (TRUSTED, SIGNING):
+            what = "no key is being replaced" if state is None else "the old keys are still in use"
+            raise Refusal(what, "run `knarr keys rotate` first")
+        if state.stage == RENEWED:
+            self._await_followers(state, quiet=True)
+            left = self._followed_since(state) + grace_seconds - time.time()
+            if SERVICE_ACCOUNT in state.keys and left > 0:
+                self.say(f"waiting {left:.0f} s, so that programs in pods read their new tokens")
+                time.sleep(left)
+                self._await_followers(state, quiet=True)
+            if CA in state.keys:
+                self._delete_join_tokens(state)
+            state = self._publish(state, keyring.next_stage(state))
+        self._await_followers(state)
+        return state
+
+    def _read(self) -> Rotation | None:
+        with failing_as("cannot read the state of the keys"):
+            return published(self.config).state
+
+    def _wait(self, what: str, pending: Callable[[], str], hint: str, deadline: Deadline) -> None:
+        """Errors are reasons to wait, because this host's certificates and the leader may be changing."""
+
+        def cause() -> str:
+            try:
+                found = pending()
+            except (ApiError, Refusal) as error:
+                found = error.message
+            time.sleep(POLL_SECONDS if found else 0)
+            return found
+
+        wait_until(what, cause, deadline, hint, self.say)
+
+    def _publish(self, before: Rotation | None, state: Rotation) -> Rotation:
+        """Write a state, unless another has followed `before`. Returns the one that counts."""
+        result = [state]
+
+        def pending() -> str:
+            found = published(self.config)
+            if found.state is not None and found.state != before:
+                result[0] = found.state  # another command was faster, or our response was lost
+                return ""
+            try:
+                _write(self.config, found, {FIELD: keyring.signed(self.config.paths.pki, state)})
+            except (AlreadyExists, Conflict):
+                return "somebody else is writing it"
+            return ""
+
+        self._wait(f"the Secret {NAMESPACE}/{SECRET}", pending, "see `knarr status`", Deadline(self.seconds))
+        return result[0]
+
+    def _await_followers(self, state: Rotation, quiet: bool = False) -> None:
+        deadline = Deadline(self.seconds)
+
+        def pending() -> str:
+            found = published(self.config)
+            if found.is_lost:
+                _write(self.config, found, {FIELD: rotation_state.own_document(self.config.paths.pki)})
+            if found.state is not None and found.state.serial > state.serial:
+                return ""  # another command has seen all follow
+            laggards = behind(self.config, state, self.skipped)
+            deadline.progress(len(laggards))
+            return _summary(laggards)
+
+        self._wait(f"the stage {state.stage}", pending, f"{BEHIND}; then run the command again", deadline)
+        if not quiet:
+            self.say(f"{state.stage}: {OUTCOMES[state.stage]}")
+
+    def _followed_since(self, state: Rotation) -> int:
+        """When all were first seen to have followed, in seconds since the epoch."""
+        since = [int(time.time())]
+
+        def pending() -> str:
+            found = published(self.config)
+            serial, _, known = rotation_state.value_in(found.secret, FOLLOWED).partition(":")
+            if serial == str(state.serial) and known.isdecimal():
+                since[0] = min(int(known), since[0])
+            else:
+                _write(self.config, found, {FOLLOWED: f"{state.serial}:{since[0]}"})
+            return ""
+
+        self._wait(f"the Secret {NAMESPACE}/{SECRET}", pending, "see `knarr status`", Deadline(self.seconds))
+        return since[0]
+
+    def _delete_join_tokens(self, state: Rotation) -> None:
+        """Whoever had the old keys may know them, and would get new credentials with them."""
+        with failing_as("cannot list the tokens"):
+            found = list(_listed(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
+        for secret in found:
+            created = datetime.datetime.fromisoformat(secret["metadata"]["creationTimestamp"]).timestamp()
+            if created <= state.started and (token := tokens.read(secret)) is not None:
+                with failing_as(f"cannot delete the token {token.id}"), suppress(NotFound):
+                    call(self.config, "DELETE", f"{SECRETS}/{secret['metadata']['name']}")
+                self.say(f"join token {token.id} deleted")
+
+
+def status(config: Config) -> Object:
+    """As printed by `knarr keys status -o json`. Raises Refusal."""
+    with failing_as("cannot read the state of the keys"):
+        state = published(config).state
+        if state is None:
+            return {"stage": None, "keys": [], "started": None, "behind": []}
+        laggards = [{"kind": each.kind, "name": each.name, "reason": each.reason} for each in behind(config, state)]
+    started = f"{datetime.datetime.fromtimestamp(state.started, datetime.UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return {"stage": state.stage, "keys": state.keys, "started": started, "behind": laggards}
