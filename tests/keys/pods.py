@@ -1,0 +1,71 @@
+"""Goal: a pod reaches the API throughout a rotation, without a restart. Method: on a joined node, a real container
+sends requests through `kubectl proxy`, which reads the CA once like every program built on client-go, and with a new
+kubectl each time. Start it with `sh tests/keys.sh`."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+from clusters import KUBECTL, eventually, logs
+from key_rotation import Caller, join, succeeds
+from knarr.agent.daemons.containerd import import_images
+
+from tests.cluster.hosts import HostCluster, hosts
+
+SCRIPT = """
+/kubectl proxy >/dev/null 2>&1 &
+until wget -qO /dev/null http://127.0.0.1:8001/api 2>/dev/null; do sleep 1; done
+while true; do
+  wget -qO /dev/null http://127.0.0.1:8001/api && /kubectl get --raw /api >/dev/null && echo ok || echo failed
+  sleep 0.5
+done
+"""
+TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+
+
+def pod() -> str:
+    mounts = [{"name": "kubectl", "mountPath": "/kubectl"}]
+    container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", SCRIPT], "volumeMounts": mounts}
+    volumes = [{"name": "kubectl", "hostPath": {"path": str(Path(shutil.which(KUBECTL)).resolve())}}]
+    spec = {"nodeName": "second", "terminationGracePeriodSeconds": 0, "containers": [container], "volumes": volumes}
+    return json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client"}, "spec": spec})
+
+
+def test_a_pod_reaches_the_api_throughout(tmp_path: Path, images: Path) -> None:
+    with hosts(2) as places:
+        first, second = (
+            HostCluster(tmp_path / node, address, 6443, runtime, node=node, namespace=name)
+            for node, runtime, (name, address) in zip(("first", "second"), ("hollow", "cri"), places, strict=True)
+        )
+
+        def more_requests() -> list[str]:
+            count = len(first.kubectl("logs", "client").out.splitlines())
+            return eventually(
+                lambda: len(lines := first.ok("logs", "client").splitlines()) > count + 5 and lines, step=1
+            )
+
+        try:
+            done = first.up()
+            assert done.code == 0, done.err + logs(first)
+            join(first, second)
+            import_images(f"unix://{second.socket}", images)
+            first.ok("apply", "-f", "-", stdin=pod())
+            first.ok("wait", "--for=condition=Ready", "pod/client", "--timeout=120s")
+            more_requests()
+            tasks, old = second.tasks(), Caller.of(first, token=first.ok("exec", "client", "--", "cat", TOKEN))
+
+            succeeds(first, "keys", "rotate")
+            assert first.ok("exec", "client", "--", "cat", TOKEN) != old.token and old.code(first) == 200
+            succeeds(first, "keys", "retire", "--grace", "65s")
+            assert old.code(first) == 401
+            assert set(more_requests()) == {"ok"} and second.tasks() == tasks
+
+            succeeds(first, "host", "remove", "second")
+            assert first.kubectl("get", "node", "second").code == 1
+        finally:
+            for made in (second, first):
+                if made.data_dir.exists():
+                    print(logs(made))
+                    made.down("--purge")
