@@ -13,6 +13,8 @@
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 #   helm, traefik, argocd, redis-server
 #       the programs of tests/clients.sh; only from conda-forge
+#   prometheus, promtool
+#       from Debian's package, which is only unpacked, in the version that apt has
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
 cd "$(dirname "$0")/.."
@@ -25,7 +27,7 @@ case $#:${1:-} in
 esac
 
 kubernetes=k8s.io/kubernetes
-conda_package=
+conda_package= debian_package=
 case $name in
 etcd) conda_package=etcd go_package=go.etcd.io/etcd/server/v3 ;;
 etcdctl) conda_package=etcd go_package=go.etcd.io/etcd/etcdctl/v3 ;;
@@ -47,6 +49,7 @@ csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registra
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
 traefik | redis-server) conda_package=$name ;;
+prometheus | promtool) debian_package=prometheus ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
 
@@ -63,6 +66,7 @@ helm) project=$name version=${2:-4.2.0} ;;
 argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-3.7.1} ;;
 redis-server) project=$name version=${2:-8.8.0} ;;
+prometheus | promtool) project=prometheus version=debian ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
 esac
 conda_version=$version
@@ -78,6 +82,13 @@ from_conda_forge() {
         micromamba create -y -q -p "$environment" --override-channels -c conda-forge "$conda_package=$conda_version" \
             >"$directory/conda.log" 2>&1 || return 1
     [ -x "$environment/bin/$name" ] && ln -sf "conda/$conda_package/bin/$name" "$program"
+}
+
+from_debian() {
+    [ -n "$debian_package" ] || return 1
+    (cd "$directory" && apt-get -qq -o APT::Sandbox::User=root download "$debian_package" && dpkg-deb -x ./*.deb root && rm ./*.deb) >&2 ||
+        fail "cannot download the package $debian_package" "run this on Debian 12, after apt-get update"
+    for each in "$directory"/root/usr/bin/*; do ln -sf "root/usr/bin/${each##*/}" "$directory"; done
 }
 
 # Kubernetes' go.mod names its libraries as directories. Outside its repository they are modules with their own versions.
@@ -117,6 +128,6 @@ if [ ! -x "$program" ]; then
     mkdir -p "$directory"
     exec 9>"$directory/lock"
     flock 9 # tests that run in parallel ask at the same time
-    [ -x "$program" ] || from_conda_forge || from_go_module >&2
+    [ -x "$program" ] || from_debian || from_conda_forge || from_go_module >&2
 fi
 echo "$program"

@@ -217,9 +217,9 @@ def rows(kinds: Iterable[Kind], routes: Iterable[Route]) -> Iterator[tuple[str, 
     other = [Row(route.pattern, route.method, "Python", place_of(route)) for route in cold.values()]
     gateway = "`knarr-gateway`, `src/{}.rs`"
     other += [Row(path, "GET", "Rust", gateway.format("health")) for path in health_paths()]
-    if 'path == "/metrics"' not in SERVE.read_text():
-        raise SourceChanged(f"{SERVE.relative_to(ROOT)} no longer answers /metrics")
-    other.append(Row("/metrics", "GET", "Rust", gateway.format("metrics")))
+    if 'path == "/metrics/slis"' not in HEALTH.read_text():
+        raise SourceChanged(f"{HEALTH.relative_to(ROOT)} no longer answers /metrics/slis")
+    other.append(Row("/metrics/slis", "GET", "Rust", gateway.format("health")))
     leadership = re.search(r'PATH: &str = "([^"]+)"', LEADERSHIP.read_text())
     if leadership is None:
         raise SourceChanged(f"{LEADERSHIP.relative_to(ROOT)} no longer says its path")

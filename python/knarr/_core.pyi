@@ -5,6 +5,20 @@ from typing import Any, Literal, Protocol, TypedDict, final, type_check_only
 __version__: str
 PAUSE: bytes
 """The static program of a pod's sandbox (rust/knarr-py/pause.rs)."""
+STORE_QUOTA_BYTES: int
+"""A key space of the embedded store accepts only deletions once its live records and history have this size."""
+
+def process_metrics() -> str:
+    """CPU time, memory and start time of this process, in Prometheus' format."""
+
+def client_metrics() -> str:
+    """The requests of all clients in this process, in Prometheus' format."""
+
+def fsync_metrics() -> str:
+    """The syncs of the logs of all stores in this process, in Prometheus' format."""
+
+def certificate_expiry(pem: bytes) -> int | None:
+    """When the first certificate expires, in seconds since 1970; None if it is damaged."""
 
 class AnyUser(Protocol):
     """Anything that names a user: knarr.apiserver.http.User, or the core's own class. For the type checker only."""
@@ -342,6 +356,9 @@ class Gateway:
     def serve_defined(self, revision: int) -> None:
         """All definitions up to a revision are served now."""
 
+    def metrics(self) -> str:
+        """The text of /metrics."""
+
     def set_metrics(self, name: str, text: str) -> None:
         """Show `text` (in Prometheus' format) at /metrics. It replaces earlier text with the same name."""
 
@@ -394,6 +411,9 @@ class Scheduler:
     """
 
     def __new__(cls, gateway: Gateway, configuration: bytes | None = None) -> Scheduler: ...
+    def metrics(self) -> str:
+        """Its metrics in Prometheus' format; empty once it has stopped."""
+
     def stop(self) -> None:
         """Stop the thread. A second call does nothing."""
 

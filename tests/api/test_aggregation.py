@@ -17,6 +17,7 @@ import pytest
 from aggregated import Backend, Handler, Object, serving
 from knarr import Cluster
 from polling import eventually
+from scrapes import Scrape
 
 API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
@@ -203,6 +204,17 @@ def test_an_unavailable_api_says_why_and_is_stale_in_discovery(api: Api) -> None
     api.client.delete("apiservice", "v1.a.example")
     assert api.discovered("a.example") == []
     assert api.send("/apis/a.example/v1")[0] == 404
+
+
+def test_metrics_show_when_an_api_becomes_unavailable(api: Api) -> None:
+    def values(metric: str, **labels: str) -> list[float]:
+        return Scrape(api.send("/metrics")[1].decode()).values(metric, name="v1.measured.example", **labels)
+
+    api.register("measured.example", [])
+    eventually(lambda: values("aggregator_unavailable_apiservice") == [0])
+    api.point("v1.measured.example", "absent")
+    eventually(lambda: values("aggregator_unavailable_apiservice") == [1])
+    assert values("aggregator_unavailable_apiservice_total", reason="ServiceNotFound") == [1]
 
 
 def test_discovery_lists_aggregated_apis_by_priority(api: Api) -> None:

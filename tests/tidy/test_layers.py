@@ -22,6 +22,7 @@ ROOT = Path(__file__).parents[2]
 # level by crate; pure crates know no tokio, clock, thread, file or global random source
 LEVELS = {
     "knarr-base": 0,
+    "knarr-metrics": 0,
     "knarr-value": 1,
     "knarr-raft": 1,
     "knarr-stream": 1,
@@ -60,6 +61,7 @@ IMPURE = {
     "knarr-hollow",
     "knarr-io",
     "knarr-logs",
+    "knarr-metrics",
     "knarr-sim",
     "knarr-py",
     "knarr-remote",

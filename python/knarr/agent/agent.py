@@ -50,7 +50,8 @@ from .pods.status import Host
 from .pods.status_reporter import PODS
 from .pods.worker import PodWorker
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
-from .server import metrics
+from .runtime.measured import measured
+from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi
 from .server.handlers import Handlers
@@ -107,7 +108,6 @@ class Agent:
         self._unadmitted: dict[str, dict[str, Any]] = {}
         self._node_changed = Latch()
         self._qos: QosGroups | None = None
-        self._started = time.time()
         self._services = ObjectSink()
         self._cidrs: tuple[str, ...] = ()
         self._facts: tuple[float, NodeFacts] | None = None
@@ -131,7 +131,7 @@ class Agent:
             await asyncio.to_thread(cni.recover_after_boot, config.cni_dir / "ipam", config.bridge)
         # The runtime takes its time to start; the pod network is there when it looks.
         self._registering = self._supervise("registration", self._register)
-        self.runtime = self.node.runtime = await self._start_runtime()
+        self.runtime = self.node.runtime = measured(await self._start_runtime())
         await self.logs.open()
         info = await self.runtime.info()
         host = Host((config.node_ip,), info.name)
@@ -186,9 +186,12 @@ class Agent:
             self.facts,
             lambda: list(self.workers.values()),
             lambda: self.node.machine,
-            self._counters,
+            lambda: node_metrics.render(config, self.workers.values(), self.recorder.dropped, self.logs.metrics()),
             config.volumes_dir,
         )
+        self.handlers.configz = node_metrics.configz(config, info.cgroup_driver)
+        if not config.cri_endpoint:
+            self.handlers.sandbox_image = config.sandbox_image
         self.handlers.search_logs = self._searches.search
         self.handlers.volume_statistics = lambda: {uid: w.volume_statistics() for uid, w in self.workers.items()}
         self.handlers.cgroups = self._shared.cgroups
@@ -418,19 +421,6 @@ class Agent:
             unified=self._cgroups.container_settings() if self._cgroups is not None else {},
             pod_max_pids=config.pod_max_pids,
         )
-
-    def _counters(self) -> Mapping[str, float]:
-        running = sum(c.state is ContainerState.RUNNING for w in self.workers.values() for c in w.containers.values())
-        return {
-            "kubelet_running_pods": sum(any(s.ready for s in w.sandboxes.values()) for w in self.workers.values()),
-            'kubelet_running_containers{container_state="running"}': running,
-            "kubelet_desired_pods": len(self.workers),
-            f'kubelet_node_name{{node="{metrics.escape_label(self.config.node_name)}"}}': 1,
-            "process_start_time_seconds": self._started,
-            "process_cpu_seconds_total": time.process_time(),
-            "knarr_agent_events_dropped_total": self.recorder.dropped,
-            **self.logs.metrics(),
-        }
 
     # Pods
 

@@ -30,7 +30,8 @@ class AgentConfig:
     cluster_cidr: where all pods of the cluster are; this node's own range is its Node's spec.podCIDR, unless
     pod_cidr names one.
     port: where the node server listens (registered in the Node's daemonEndpoints), 0: none is started.
-    tls_cert, tls_key, client_ca: files of that server.
+    tls_cert, tls_key, client_ca: files of that server. pki_dir: the certificates whose expiry the metrics show.
+    renewal_failures: the file with the number of their failed renewals.
     labels: the Node has them whenever the agent starts. taints: a new Node begins with them (key, value, effect).
     eviction_hard: below what the node evicts pods, by a kubelet's signals (quantities, percentages); None: its
     defaults. host_paths: whether this agent has the folders that there is one of on a machine (hostpaths.py).
@@ -61,6 +62,8 @@ class AgentConfig:
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None
+    pki_dir: Path | None = None
+    renewal_failures: Path | None = None
     labels: Mapping[str, str] = field(default_factory=dict)
     taints: Sequence[Mapping[str, str]] = ()
     max_pods: int = 110

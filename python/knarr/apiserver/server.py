@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import logging
-import platform
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -19,15 +18,16 @@ from knarr.apiserver import routes
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
-from knarr.apiserver.figures import store_metrics
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
+from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.client.encryption_file import KeyFile
 from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
+from knarr.kits import process_metrics
 from knarr.kits.log_settings import LogSettings
 from knarr.kits.pem import blocks
 
@@ -41,7 +41,6 @@ CoreResponse = tuple[int, str, "bytes | _core.ResponseStream", Mapping[str, str]
 
 # the Kubernetes API level that is served
 LEVEL = "1.34.2"
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 NODE_PORTS = (30000, 32767)
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 # the server's own user, like kube-apiserver's loopback client
@@ -134,6 +133,7 @@ class ApiServer:
         self.logs = LogSettings()
         self.security: Mapping[str, Any] = {}
         self.security_fingerprints: Mapping[str, str] = {}
+        self.host_metrics: Callable[[], str] = str  # further text for /metrics
         self.set_documents(authn["ca"])
 
     @classmethod
@@ -250,8 +250,8 @@ class ApiServer:
         _core.advance(self.machinery, seconds)
 
     def publish(self) -> None:
-        """Show the store's current figures at /metrics. The owner of the server should call this regularly."""
-        self.gateway.set_metrics("store", store_metrics(self.store.stats()))
+        """Update the metrics that the gateway does not count itself. The route /metrics calls this at each request."""
+        self.gateway.set_metrics("store", server_metrics(self, version()) + self.host_metrics())
 
     def set_documents(self, ca: bytes) -> None:
         """What anonymous clients and token verifiers may request: the version, the CA, the public keys of tokens."""
@@ -392,18 +392,7 @@ def _known(document: bytes) -> Object:
 
 def version() -> Object:
     """The content of /version: the level of the API, and the name of this server."""
-    major, minor, _ = LEVEL.split(".")
-    return {
-        "major": major,
-        "minor": minor,
-        "gitVersion": f"v{LEVEL}+knarr{_core.__version__}",
-        "gitCommit": "",
-        "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z",
-        "goVersion": "",
-        "compiler": "rustc",
-        "platform": f"{platform.system().lower()}/{ARCHITECTURES.get(platform.machine(), platform.machine())}",
-    }
+    return process_metrics.version(LEVEL)
 
 
 def type_table() -> bytes:

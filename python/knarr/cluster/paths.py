@@ -71,6 +71,16 @@ class Paths:
         return self.run / "state.json"
 
     @property
+    def controllers_metrics(self) -> Path:
+        """The socket from which the server reads the controllers' metrics."""
+        return self.run / "controllers.sock"
+
+    @property
+    def renewal_failures(self) -> Path:
+        """How often the supervisor has failed to renew certificates."""
+        return self.run / "renewal-failures"
+
+    @property
     def node_netns(self) -> Path:
         """The network namespace of the node."""
         return self.run / "netns"

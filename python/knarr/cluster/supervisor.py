@@ -86,6 +86,7 @@ class Supervisor:
         self.wake: tuple[int, int] | None = None
         self.renewal: subprocess.Popen[bytes] | None = None
         self.renewal_at = time.monotonic() + RENEWAL_SECONDS
+        self.renewal_failures = 0
 
     def run(self) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
@@ -266,7 +267,7 @@ class Supervisor:
             code, self.renewal = self.renewal.wait(), None
             self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
             if code:
-                report(f"the check of the certificates failed with status {code}, and will be repeated")
+                self.renewal_failed(f"the check of the certificates failed with status {code}, and will be repeated")
         if now < self.renewal_at:
             return
         self.renewal_at = now + RENEWAL_SECONDS_MAX
@@ -274,7 +275,14 @@ class Supervisor:
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:
-            report(f"cannot check the certificates: {cause}")
+            self.renewal_failed(f"cannot check the certificates: {cause}")
+
+    def renewal_failed(self, message: str) -> None:
+        """The agent shows the count in its metrics."""
+        report(message)
+        self.renewal_failures += 1
+        with suppress(OSError):  # the disk may be full
+            write_private(self.config.paths.renewal_failures, b"%d" % self.renewal_failures)
 
     def announce(self) -> None:
         if not self.announced and all(role.ready for role in self.roles.values()):
@@ -354,6 +362,7 @@ class Supervisor:
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])
                 self.forget(role)
+        self.config.paths.renewal_failures.unlink(missing_ok=True)
         self.config.paths.state.unlink(missing_ok=True)
         if self.lock is not None:
             os.close(self.lock)

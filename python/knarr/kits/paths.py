@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 SOCKET_PATH_BYTES_MAX = 104
@@ -24,6 +26,16 @@ def socket_dir(preferred: Path, longest_name: str, fallback: Path) -> Path:
     if len(os.fsencode(preferred / longest_name)) <= SOCKET_PATH_BYTES_MAX:
         return preferred
     return fallback / f"knarr-{short_id(str(preferred))}"
+
+
+@contextmanager
+def short_socket_path(path: Path) -> Iterator[str]:
+    """A name for a socket that is short however deep its directory is. Only this process can use it. Raises OSError."""
+    directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+    try:
+        yield f"/proc/self/fd/{directory}/{path.name}"
+    finally:
+        os.close(directory)
 
 
 def write_atomic(path: Path, data: bytes, mode: int = 0o644, *, durable: bool = True) -> None:

@@ -17,6 +17,7 @@ from knarr.client import Client, Resource
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.elements import Elements, Numbering, element_count, elements_of, merged, owners
 from knarr.network.health import PROXY_PORT, HealthPorts, is_eligible, local_endpoints
+from knarr.network.metrics import SyncTimer
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Backends, Key, Service, Slice, service_of, slice_of
@@ -171,10 +172,11 @@ class Proxy:
         self.table = table
         self.names = names
         self.state = state = State(node, answered_here)
+        self._timer = SyncTimer()
         self.synced = asyncio.Event()
         self._changed = Latch()
         self.services = Watch(client, SERVICES, record, self._changed, state.put_service, state.remove_service)
-        self.slices = Watch(client, SLICES, record, self._changed, state.put_slice, state.remove_slice)
+        self.slices = Watch(client, SLICES, record, self._changed, self._put_slice, self._remove_slice)
         self._informers = [self.services.informer, self.slices.informer]
         if names:
             namespaces = Watch(
@@ -187,6 +189,14 @@ class Proxy:
             )
             self._informers.append(namespaces.informer)
 
+    def _put_slice(self, item: dict[str, Any], warn: Warn) -> None:
+        self.state.put_slice(item, warn)
+        self._timer.put(item)
+
+    def _remove_slice(self, key: Key) -> None:
+        self.state.remove_slice(key)
+        self._timer.remove(key)
+
     async def run(self) -> None:
         """Watch the API until cancelled."""
         async with asyncio.TaskGroup() as tasks, HealthPorts(PROXY_PORT) as health:
@@ -194,7 +204,11 @@ class Proxy:
                 tasks.create_task(informer.run())
             await self.services.informer.synced.wait()
             await self.slices.informer.synced.wait()
-            await reconcile(lambda: self.step(health), HINT, self._changed)
+            await reconcile(lambda: self._timed_step(health), HINT, self._changed)
+
+    async def _timed_step(self, health: HealthPorts) -> None:
+        with self._timer.sync():
+            await self.step(health)
 
     async def step(self, health: HealthPorts) -> None:
         """Bring DNS and the kernel up to date. Raises NftError."""

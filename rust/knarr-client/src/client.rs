@@ -6,7 +6,7 @@
 //! if it can get any.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, RETRY_AFTER, WARNING};
@@ -23,7 +23,7 @@ use crate::dial::{Body, Dialer, Proxy};
 use crate::error::words;
 use crate::pool::{Lease, Place, Pool};
 use crate::tls::{Shown, configs};
-use crate::{Error, Socket};
+use crate::{Error, Socket, metrics};
 
 /// How often a request to a busy server is retried, and the longest wait before each attempt.
 const BUSY_RETRIES: u32 = 5;
@@ -221,7 +221,11 @@ impl Client {
             if certificate {
                 inner.pool.renew();
             }
-            let lease = inner.pool.lease().await?;
+            let began = Instant::now();
+            let record = |server: usize, status| {
+                metrics::record(&call.method, &inner.pool.servers[server], status, began.elapsed());
+            };
+            let lease = inner.pool.lease().await.inspect_err(|_| record(0, None))?;
             let (sent, held, server) = match lease {
                 Lease::Many { mut sender, place, server } => {
                     let request = self.build(call, &inner.pool.servers[server], header, true)?;
@@ -232,6 +236,7 @@ impl Client {
                     (sender.send_request(request).await, Held::One(sender, server), server)
                 }
             };
+            record(server, sent.as_ref().ok().map(Response::status));
             match sent {
                 Ok(response) if response.status().as_u16() == 401 && !renewed && inner.credentials.refused() => {
                     renewed = true;

@@ -231,7 +231,7 @@ impl Gateway {
     }
 
     /// The text of /metrics.
-    pub(crate) fn metrics_text(&self) -> String {
+    pub fn metrics_text(&self) -> String {
         use std::fmt::Write as _;
         use std::sync::atomic::Ordering::Relaxed;
         let mut out = self.metrics.render();

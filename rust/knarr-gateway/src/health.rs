@@ -1,14 +1,33 @@
-//! /livez, /readyz and /healthz, and their individual checks.
+//! /livez, /readyz and /healthz, and their individual checks. /metrics/slis shows their results.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use knarr_metrics::{Family, head, process, sample};
 use parking_lot::RwLock;
 
+use crate::metrics;
 use crate::query::Query;
 use crate::reply::{Reply, text};
 
 /// Named readiness checks, which parts of the server set. The server is alive if it responds.
-#[derive(Default)]
 pub struct Health {
     checks: RwLock<Vec<(String, bool)>>,
+    results: Family<Results, 2>,
+}
+
+/// Of one check of one endpoint.
+#[derive(Default)]
+struct Results {
+    last: AtomicBool,
+    /// Failures and successes.
+    counts: [AtomicU64; 2],
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        Self { checks: RwLock::default(), results: Family::new(["name", "type"], Results::default) }
+    }
 }
 
 impl Health {
@@ -24,6 +43,9 @@ impl Health {
     /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: whether the store
     /// serves, which is kube-apiserver's check `etcd`.
     pub fn answer(&self, path: &str, query: &Query<'_>, store: bool) -> Option<Reply> {
+        if path == "/metrics/slis" {
+            return Some(metrics::response(self.slis()));
+        }
         let (endpoint, name) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
         if !matches!(endpoint, "livez" | "readyz" | "healthz") {
             return None;
@@ -47,7 +69,13 @@ impl Health {
         for (name, passed) in &checks {
             if query.all("exclude").any(|excluded| excluded == name) {
                 lines.push_str(&format!("[+]{name} excluded: ok\n"));
-            } else if *passed {
+                continue;
+            }
+            self.results.with([name, endpoint], |results| {
+                results.last.store(*passed, Relaxed);
+                results.counts[usize::from(*passed)].fetch_add(1, Relaxed);
+            });
+            if *passed {
                 lines.push_str(&format!("[+]{name} ok\n"));
             } else {
                 lines.push_str(&format!("[-]{name} failed: reason withheld\n"));
@@ -59,6 +87,23 @@ impl Health {
             (true, true) => text(200, format!("{lines}{endpoint} check passed\n")),
             (false, _) => text(500, format!("{lines}{endpoint} check failed\n")),
         })
+    }
+
+    /// The results of the checks that clients have requested. Source: component-base `metrics/prometheus/slis`.
+    fn slis(&self) -> String {
+        let mut out = String::new();
+        let name = "kubernetes_healthcheck";
+        head(&mut out, name, "gauge", "Whether a health check passed the last time.");
+        self.results.each(|labels, results| sample(&mut out, name, labels, u8::from(results.last.load(Relaxed))));
+        let name = "kubernetes_healthchecks_total";
+        head(&mut out, name, "counter", "Health checks by result.");
+        self.results.each(|labels, results| {
+            for (status, count) in ["error", "success"].iter().zip(&results.counts) {
+                sample(&mut out, name, &format!("{labels},status=\"{status}\""), count.load(Relaxed));
+            }
+        });
+        process(&mut out);
+        out
     }
 }
 
@@ -87,5 +132,8 @@ mod tests {
         let without_store =
             |path: &str| health.answer(path, &Query::default(), false).map_or(0, |reply| reply.status().as_u16());
         assert_eq!(["/readyz", "/readyz/etcd", "/healthz", "/livez"].map(without_store), [500, 500, 500, 200]);
+        let slis = health.slis();
+        assert!(slis.contains("kubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 0\n"), "{slis}");
+        assert!(slis.contains("_total{name=\"etcd\",type=\"readyz\",status=\"success\"} 2\n"), "{slis}");
     }
 }

@@ -1,20 +1,43 @@
 //! What /metrics shows, in kube-apiserver's names where it has them.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::{Equivalent, HashMap};
+use http::HeaderValue;
+use knarr_machinery::Status;
+pub use knarr_metrics::head;
+use knarr_metrics::{Histogram, process, sample};
 use parking_lot::RwLock;
 
-/// The upper bounds of the buckets in seconds: some of kube-apiserver's, including the limits of its service levels (1,
-/// 5 and 30).
-const BUCKETS: [f64; 15] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 30.0, 60.0];
-/// Two histograms with the same values. The second one excludes time that is not the server's fault (webhooks), which
-/// does not exist here.
+use crate::body::ReplyBody;
+use crate::reply::{self, Reply, reply};
+
+/// The upper bounds of the buckets in seconds: kube-apiserver's, and four finer ones up to 10 ms.
+const BUCKETS: [f64; 27] = [
+    0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0,
+    8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
+];
+/// From no time left to 360 days. Source: apiserver `pkg/authentication/request/x509`.
+const CERTIFICATE_BUCKETS: [f64; 14] = [
+    0.0,
+    1_800.0,
+    3_600.0,
+    7_200.0,
+    21_600.0,
+    43_200.0,
+    86_400.0,
+    172_800.0,
+    345_600.0,
+    604_800.0,
+    2_592_000.0,
+    7_776_000.0,
+    15_552_000.0,
+    31_104_000.0,
+];
+/// Two histograms with the same values. Unlike in Kubernetes, the second one includes the time in queues and webhooks.
 const DURATIONS: [(&str, &str); 2] = [
     ("apiserver_request_duration_seconds", "Time until the response was ready to be sent."),
     ("apiserver_request_sli_duration_seconds", "Response time as used for service levels."),
@@ -87,47 +110,52 @@ impl From<Labels<'_>> for Key {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Series {
-    count: AtomicU64,
-    nanoseconds: AtomicU64,
-    buckets: [AtomicU64; BUCKETS.len()],
+    durations: Histogram,
+    terminated: AtomicU64,
 }
 
 /// Adds further lines to /metrics.
 pub type Source = Box<dyn Fn(&mut String) + Send + Sync>;
 
 /// All counters of a server.
-#[derive(Default)]
 pub struct Metrics {
-    series: RwLock<HashMap<Key, Arc<Series>, FixedState>>,
+    series: RwLock<HashMap<Key, Series, FixedState>>,
+    client_certificates: Histogram,
     sources: RwLock<Vec<Source>>,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let client_certificates = Histogram::new(&CERTIFICATE_BUCKETS);
+        Self { series: RwLock::default(), client_certificates, sources: RwLock::default() }
+    }
 }
 
 impl Metrics {
     /// Counts one finished request. For a watch, `duration` is the time until the response began.
-    pub fn request(&self, labels: Labels<'_>, duration: Duration) {
-        // The read lock ends with this statement, because the code below writes.
-        let known = self.series.read().get(&labels).cloned();
-        let series = match known {
-            Some(series) => series,
-            None => {
-                let mut all = self.series.write();
-                let full = all.len() >= SERIES_MAX;
-                let labels = if full {
-                    Labels { group: "", version: "", resource: "", subresource: "", ..labels }
-                } else {
-                    labels
-                };
-                all.entry(labels.into()).or_default().clone()
+    pub fn request(&self, labels: Labels<'_>, duration: Duration, terminated: bool) {
+        let record = |series: &Series| {
+            series.durations.observe(duration.as_secs_f64());
+            if terminated {
+                series.terminated.fetch_add(1, Ordering::Relaxed);
             }
         };
-        series.count.fetch_add(1, Ordering::Relaxed);
-        series.nanoseconds.fetch_add(duration.as_nanos() as u64, Ordering::Relaxed);
-        let seconds = duration.as_secs_f64();
-        if let Some(at) = BUCKETS.iter().position(|bound| seconds <= *bound) {
-            series.buckets[at].fetch_add(1, Ordering::Relaxed);
+        if let Some(series) = self.series.read().get(&labels) {
+            return record(series);
         }
+        let mut all = self.series.write();
+        let full = all.len() >= SERIES_MAX;
+        let labels =
+            if full { Labels { group: "", version: "", resource: "", subresource: "", ..labels } } else { labels };
+        let new = || Series { durations: Histogram::new(&BUCKETS), terminated: AtomicU64::new(0) };
+        record(all.entry(labels.into()).or_insert_with(new));
+    }
+
+    /// Counts a request whose client certificate is valid for this many more seconds.
+    pub fn client_certificate(&self, seconds_left: i64) {
+        self.client_certificates.observe(seconds_left as f64);
     }
 
     /// Lets another part of the server add lines to /metrics.
@@ -138,91 +166,69 @@ impl Metrics {
     /// The text of /metrics.
     pub fn render(&self) -> String {
         let mut out = String::with_capacity(16 << 10);
-        let series = self.series.read();
-        head(&mut out, "apiserver_request_total", "counter", "Requests by verb, resource and HTTP code.");
-        for (key, series) in series.iter() {
-            let Key { verb, group, version, resource, subresource, scope, code } = key;
-            // Writing to a String cannot fail, so the results below are ignored.
-            let _ = writeln!(
-                out,
-                "apiserver_request_total{{code=\"{code}\",component=\"apiserver\",dry_run=\"\",group=\"{group}\",resource=\"{resource}\",scope=\"{scope}\",subresource=\"{subresource}\",verb=\"{verb}\",version=\"{version}\"}} {}",
-                series.count.load(Ordering::Relaxed)
-            );
-        }
-        let sums = durations(&series);
-        for (name, help) in DURATIONS {
-            head(&mut out, name, "histogram", help);
-            for (labels, Sum { count, nanoseconds, buckets }) in &sums {
-                let mut below = 0;
-                for (bound, count) in BUCKETS.iter().zip(buckets) {
-                    below += count;
-                    let _ = writeln!(out, "{name}_bucket{{{labels},le=\"{bound}\"}} {below}");
-                }
-                let seconds = *nanoseconds as f64 / 1e9;
-                let _ = writeln!(out, "{name}_bucket{{{labels},le=\"+Inf\"}} {count}");
-                let _ = writeln!(out, "{name}_sum{{{labels}}} {seconds}\n{name}_count{{{labels}}} {count}");
-            }
-        }
-        drop(series);
+        self.write_requests(&mut out);
+        let name = "apiserver_client_certificate_expiration_seconds";
+        head(&mut out, name, "histogram", "Remaining lifetime of the client certificates of requests.");
+        self.client_certificates.write(&mut out, name, "");
         process(&mut out);
         for source in self.sources.read().iter() {
             source(&mut out);
         }
         out
     }
-}
 
-/// The durations of requests, whatever their codes.
-#[derive(Default)]
-struct Sum {
-    count: u64,
-    nanoseconds: u64,
-    buckets: [u64; BUCKETS.len()],
-}
-
-fn durations(series: &HashMap<Key, Arc<Series>, FixedState>) -> BTreeMap<String, Sum> {
-    let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
-    for (key, series) in series {
-        let Key { verb, group, version, resource, subresource, scope, .. } = key;
-        let labels = format!(
-            "component=\"apiserver\",dry_run=\"\",group=\"{group}\",resource=\"{resource}\",scope=\"{scope}\",subresource=\"{subresource}\",verb=\"{verb}\",version=\"{version}\""
-        );
-        let sum = sums.entry(labels).or_default();
-        sum.count += series.count.load(Ordering::Relaxed);
-        sum.nanoseconds += series.nanoseconds.load(Ordering::Relaxed);
-        for (total, bucket) in sum.buckets.iter_mut().zip(&series.buckets) {
-            *total += bucket.load(Ordering::Relaxed);
+    fn write_requests(&self, out: &mut String) {
+        let (total, terminations) = ("apiserver_request_total", "apiserver_request_terminations_total");
+        let mut terminated = String::new();
+        let mut durations = BTreeMap::new(); // of all codes together
+        head(out, total, "counter", "Requests by verb, resource and HTTP code.");
+        for (Key { verb, group, version, resource, subresource, scope, code }, series) in self.series.read().iter() {
+            let request = format!(
+                "group=\"{group}\",resource=\"{resource}\",scope=\"{scope}\",subresource=\"{subresource}\",verb=\"{verb}\",version=\"{version}\""
+            );
+            let labels = format!("component=\"apiserver\",dry_run=\"\",{request}");
+            sample(out, total, &format!("code=\"{code}\",{labels}"), series.durations.count());
+            if let count @ 1.. = series.terminated.load(Ordering::Relaxed) {
+                sample(
+                    &mut terminated,
+                    terminations,
+                    &format!("code=\"{code}\",component=\"apiserver\",{request}"),
+                    count,
+                );
+            }
+            durations.entry(labels).or_insert_with(|| Histogram::new(&BUCKETS)).merge(&series.durations);
+        }
+        head(out, terminations, "counter", "Requests that the server ended to protect itself: limits and timeouts.");
+        out.push_str(&terminated);
+        for (name, help) in DURATIONS {
+            head(out, name, "histogram", help);
+            durations.iter().for_each(|(labels, histogram)| histogram.write(out, name, labels));
         }
     }
-    sums
 }
 
-/// The HELP and TYPE lines of a metric.
-pub fn head(out: &mut String, name: &str, kind: &str, help: &str) {
-    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-}
+/// Marks a response to a request that the server ended to protect itself.
+#[derive(Clone, Copy)]
+struct Terminated;
 
-/// CPU time and memory of this process, like in every Prometheus client library. Omitted if /proc cannot be read.
-fn process(out: &mut String) {
-    let Ok(stat) = std::fs::read_to_string("/proc/self/stat") else { return };
-    // The command's name may contain spaces, so skip to its closing parenthesis.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let number = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-    // utime, stime in ticks of 10 ms, which is fixed on x86-64 and arm64.
-    let cpu = (number(11) + number(12)) as f64 / 100.0;
-    head(out, "process_cpu_seconds_total", "counter", "User and system CPU time.");
-    let _ = writeln!(out, "process_cpu_seconds_total {cpu}");
-    // This file counts in KiB. The one above counts pages, whose size differs between arm64 kernels.
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    if let Some(bytes) = resident_bytes(&status) {
-        head(out, "process_resident_memory_bytes", "gauge", "Resident memory.");
-        let _ = writeln!(out, "process_resident_memory_bytes {bytes}");
+/// The response for a request that the gateway itself rejects. A 429 or 504 counts as a termination, unlike those of
+/// a handler: an eviction that a budget blocks also gets 429.
+pub(crate) fn rejection(status: &Status) -> Reply {
+    let mut response = reply::status(status);
+    if matches!(response.status().as_u16(), 429 | 504) {
+        response.extensions_mut().insert(Terminated);
     }
+    response
 }
 
-fn resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+pub(crate) fn is_terminated(response: &Reply) -> bool {
+    response.extensions().get::<Terminated>().is_some()
+}
+
+/// A response with metrics.
+pub(crate) fn response(text: String) -> Reply {
+    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    reply(200, content_type, ReplyBody::whole(vec![text.into()]))
 }
 
 #[cfg(test)]
@@ -241,9 +247,9 @@ mod tests {
             scope: "resource",
             code: 200,
         };
-        metrics.request(labels, Duration::from_millis(2));
-        metrics.request(labels, Duration::from_millis(200));
-        metrics.request(Labels { code: 404, ..labels }, Duration::from_millis(2));
+        metrics.request(labels, Duration::from_millis(2), false);
+        metrics.request(labels, Duration::from_millis(200), false);
+        metrics.request(Labels { code: 404, ..labels }, Duration::from_millis(2), false);
         metrics.add_source(Box::new(|out| out.push_str("other 1\n")));
         let text = metrics.render();
         assert!(
@@ -255,7 +261,7 @@ mod tests {
                 "apiserver_request_{name}_seconds_bucket{{component=\"apiserver\",dry_run=\"\",group=\"\",resource=\"pods\","
             );
             let counts: Vec<_> = text.lines().filter(|line| line.starts_with(&bucket)).collect();
-            assert!(counts[2].ends_with("le=\"0.0025\"} 2") && counts[8].ends_with("le=\"0.25\"} 3"), "{counts:?}");
+            assert!(counts[2].ends_with("le=\"0.0025\"} 2") && counts[8].ends_with("le=\"0.2\"} 3"), "{counts:?}");
         }
         assert!(text.contains("process_resident_memory_bytes ") && text.ends_with("other 1\n"));
     }
@@ -274,13 +280,28 @@ mod tests {
                 scope: "cluster",
                 code: 200,
             };
-            metrics.request(labels, Duration::ZERO);
+            metrics.request(labels, Duration::ZERO, false);
         }
         assert_eq!(metrics.series.read().len(), SERIES_MAX + 1);
     }
 
     #[test]
-    fn resident_memory_does_not_depend_on_the_page_size() {
-        assert_eq!(resident_bytes("VmHWM:\t    4096 kB\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
+    fn only_the_gateways_own_limits_and_timeouts_are_terminations() {
+        let (metrics, busy) = (Metrics::default(), Status::too_many_requests("busy", 1));
+        let responses = [
+            rejection(&busy),
+            reply::status(&busy),
+            rejection(&Status::timeout("late")),
+            rejection(&Status::unauthorized()),
+        ];
+        for response in &responses {
+            let code = response.status().as_u16();
+            let labels = Labels { verb: "GET", group: "", version: "", resource: "", subresource: "", scope: "", code };
+            metrics.request(labels, Duration::ZERO, is_terminated(response));
+        }
+        let text = metrics.render();
+        let lines = text.lines().filter_map(|line| line.strip_prefix("apiserver_request_terminations_total{code=\""));
+        let counts: BTreeMap<_, _> = lines.map(|line| (&line[..3], &line[line.len() - 2..])).collect();
+        assert_eq!(counts, BTreeMap::from([("429", " 1"), ("504", " 1")]));
     }
 }

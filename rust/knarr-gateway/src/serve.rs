@@ -33,10 +33,10 @@ use crate::connections::StreamGuard;
 use crate::duration;
 use crate::gateway::Gateway;
 use crate::leadership;
-use crate::listen::Peer;
+use crate::listen::{Peer, PeerCertificate};
 use crate::log;
 use crate::messages;
-use crate::metrics::Labels;
+use crate::metrics::{self, Labels};
 use crate::negotiate;
 use crate::offload;
 use crate::proxy;
@@ -92,7 +92,7 @@ impl Gateway {
         let admitted = self.admit(&peer, &parts, &info).await;
         upgrade::forget_bearer(&mut parts.headers);
         let (mut answer, annotations) = match admitted {
-            Err(refused) => (reply::status(&refused), BTreeMap::new()),
+            Err(refused) => (metrics::rejection(&refused), BTreeMap::new()),
             Ok((user, client)) => {
                 who = Some(user.clone());
                 let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
@@ -109,7 +109,7 @@ impl Gateway {
             *answer.body_mut() = ReplyBody::Empty;
         }
         let took = started.elapsed();
-        self.count(&parts.method, &info, answer.status().as_u16(), took);
+        self.count(&parts.method, &info, &answer, took);
         if let Some(audit) = &self.audit {
             audit.write(&audit::Event {
                 id: audit_id.to_str().unwrap_or_default(),
@@ -127,7 +127,8 @@ impl Gateway {
         answer
     }
 
-    fn count(&self, method: &Method, info: &RequestInfo<'_>, code: u16, took: Duration) {
+    fn count(&self, method: &Method, info: &RequestInfo<'_>, response: &Reply, took: Duration) {
+        let code = response.status().as_u16();
         let nothing = ResourcePath::default();
         let found = info.resource.as_ref().unwrap_or(&nothing);
         // Labels name only what the server serves, and unauthenticated clients choose none.
@@ -159,7 +160,7 @@ impl Gateway {
             scope,
             code,
         };
-        self.metrics.request(labels, took);
+        self.metrics.request(labels, took, metrics::is_terminated(response));
     }
 
     /// Authorization uses this member's own state. A refusal counts only if that state is current, because another
@@ -186,6 +187,9 @@ impl Gateway {
         parts: &Parts,
         info: &RequestInfo<'_>,
     ) -> Result<(Arc<User>, Option<Arc<Client>>), Status> {
+        if let PeerCertificate::User { not_after, .. } = peer.certificate {
+            self.metrics.client_certificate(not_after - self.now());
+        }
         let (sender, open) = self.decide(|| self.identify(peer, parts, info)).await?;
         if open {
             return Ok((self.decide(|| impersonate(sender.clone(), &parts.headers, &self.authorizer)).await?, None));
@@ -263,7 +267,7 @@ impl Gateway {
                 self.within_bounds(&call, Upload::memory(body), None).await
             }
         };
-        self.count(&parts.method, &info, answer.status().as_u16(), started.elapsed());
+        self.count(&parts.method, &info, &answer, started.elapsed());
         let (head, body) = answer.into_parts();
         let body = body.collect().await.map_err(|error| bad(&error))?.to_bytes();
         Ok(http::Response::from_parts(head, body))
@@ -291,7 +295,7 @@ impl Gateway {
         // Boxed because it is large and would be copied with everything around it.
         let mut work = Box::pin(self.with_seat(call, body, upgrade, long_running));
         let answered = self.in_time(limit, in_turns(account(&call.client), work.as_mut())).await;
-        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| reply::status(&status))
+        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| metrics::rejection(&status))
     }
 
     /// Applies the user's limits and flow control to the route.
@@ -410,9 +414,9 @@ impl Gateway {
             if path == leadership::PATH {
                 return self.leadership(&call.info.query, &call.user).await;
             }
-            if path == "/metrics" {
-                let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-                return reply(200, content_type, ReplyBody::whole(vec![self.metrics_text().into()]));
+            // A cold route adds what only its owner knows.
+            if path == "/metrics" && self.cold.find("GET", call.info).is_err() {
+                return metrics::response(self.metrics_text());
             }
         }
         match self.cold.find(call.parts.method.as_str(), call.info) {

@@ -9,7 +9,8 @@ use std::time::Duration;
 use knarr_machinery::Status;
 
 use crate::body::{Held, ReplyBody};
-use crate::reply::{self, Reply};
+use crate::metrics;
+use crate::reply::Reply;
 use crate::shares::{Reservation, Shares};
 
 /// Smaller responses are not counted, because the buffers of their connections need as much.
@@ -43,7 +44,7 @@ impl Unread {
         match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
             Some(room) => self.counted(reply, room),
             None if mutating => {
-                reply::status(&Status::timeout("the request was processed, but too many responses are unread"))
+                metrics::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
             }
             None => self.too_many(),
         }
@@ -91,6 +92,6 @@ impl Unread {
             "the limit of unread responses is reached: {} bytes for one user, {all} for all",
             all / SHARES as usize
         );
-        reply::status(&Status::too_many_requests(message, 1))
+        metrics::rejection(&Status::too_many_requests(message, 1))
     }
 }

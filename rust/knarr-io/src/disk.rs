@@ -4,11 +4,25 @@ use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::time::Instant;
 
 use knarr_base::{Disk, DiskError, DiskErrorKind, File};
+use knarr_metrics::{Histogram, doubling, head};
 
 /// How many zero bytes are written at once.
 const ZEROS: usize = 1 << 20;
+
+/// etcd's buckets, and three finer ones.
+const FSYNC_BOUNDS: [f64; 17] = doubling(0.000_125);
+static FSYNCS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(&FSYNC_BOUNDS));
+
+/// Appends how long this process has waited for syncs of log segments, in Prometheus' text format.
+pub fn write_fsync_metrics(out: &mut String) {
+    let name = "knarr_store_fsync_duration_seconds";
+    head(out, name, "histogram", "Time to sync the log.");
+    FSYNCS.write(out, name, "");
+}
 
 /// A directory.
 #[derive(Clone, Debug)]
@@ -76,7 +90,13 @@ impl File for RealFile {
     }
 
     fn sync_data(&mut self) -> Result<(), DiskError> {
-        self.file.sync_data().map_err(error("sync", &self.name))
+        let began = Instant::now();
+        let synced = self.file.sync_data();
+        // No write waits for the sync of a snapshot.
+        if self.name.ends_with(".seg") {
+            FSYNCS.observe(began.elapsed().as_secs_f64());
+        }
+        synced.map_err(error("sync", &self.name))
     }
 
     fn len(&self) -> Result<u64, DiskError> {

@@ -17,7 +17,7 @@ pub mod scheduler;
 mod store;
 
 pub use clock::SystemClock;
-pub use disk::DirectoryDisk;
+pub use disk::{DirectoryDisk, write_fsync_metrics};
 pub use membership::MembershipError;
 pub use rng::SystemRng;
 pub use saved::save_state;

@@ -11,6 +11,7 @@
 //! A scheduler that does not lead follows all changes, so that it can take over at once.
 
 mod inside;
+mod metrics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ use knarr_value::{Map, Str, Value};
 use tokio::runtime::Handle;
 
 pub use inside::{Bind, MissingKind, Wiring};
+pub use metrics::Metrics;
+use metrics::Recorder;
 
 /// Pods bound by one proposal: enough to share an fsync, but few enough that the first one does not wait long.
 const BATCH: usize = 256;
@@ -105,6 +108,7 @@ pub struct Setup {
 
 /// A running scheduler; it ends when this is dropped.
 pub struct SchedulerThread {
+    pub metrics: Arc<Metrics>,
     cluster: Arc<dyn Cluster>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -114,15 +118,16 @@ impl SchedulerThread {
     /// Starts scheduling the pods of a cluster.
     pub fn drive(cluster: Arc<dyn Cluster>, setup: Setup) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (of_thread, stopped) = (cluster.clone(), stop.clone());
-        let work = move || Driver::new(&setup, &of_thread, &stopped).run();
+        let metrics = Arc::new(Metrics::default());
+        let (of_thread, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
+        let work = move || Driver::new(&setup, &of_thread, &stopped, &recorded).run();
         let tell = |why: &str| {
             eprintln!("knarr: scheduler: panicked, restarting: {why}");
             std::thread::sleep(PANIC_PAUSE);
         };
         let thread = std::thread::Builder::new().name("knarr-scheduler".into());
         let thread = thread.spawn(move || restarting(work, tell)).ok();
-        SchedulerThread { cluster, stop, thread }
+        SchedulerThread { metrics, cluster, stop, thread }
     }
 }
 
@@ -145,10 +150,11 @@ struct Driver {
     /// The last message about a pod without a node: (uid, message) by namespace and name.
     told: BTreeMap<(Str, Str), (Str, String)>,
     writing: Arc<AtomicUsize>,
+    recorder: Recorder,
 }
 
 impl Driver {
-    fn new(setup: &Setup, cluster: &Arc<dyn Cluster>, stop: &Arc<AtomicBool>) -> Self {
+    fn new(setup: &Setup, cluster: &Arc<dyn Cluster>, stop: &Arc<AtomicBool>, metrics: &Arc<Metrics>) -> Self {
         Driver {
             scheduler: Scheduler::new(setup.options.clone(), (setup.rng)()),
             cluster: cluster.clone(),
@@ -157,6 +163,7 @@ impl Driver {
             stop: stop.clone(),
             told: BTreeMap::new(),
             writing: Arc::new(AtomicUsize::new(0)),
+            recorder: Recorder::new(metrics.clone()),
         }
     }
 
@@ -164,12 +171,17 @@ impl Driver {
         let cluster = self.cluster.clone();
         cluster.load(&mut |subject, namespace, name, object| self.change(subject, namespace, name, object));
         while !self.stop.load(Ordering::Acquire) {
+            self.recorder.set_pending(self.scheduler.pending());
             let limit = self.sleep();
             cluster.take(limit, &mut |subject, namespace, name, object| {
                 self.change(subject, namespace, name, object);
             });
             let Some(term) = cluster.term() else { continue };
-            let outcomes = self.scheduler.schedule(self.clock.now(), BATCH);
+            let mut began = self.clock.now();
+            let outcomes = self.scheduler.schedule_observed(began, BATCH, &mut |profile, outcomes| {
+                let now = self.clock.now();
+                self.recorder.searched(profile, outcomes, std::mem::replace(&mut began, now), now);
+            });
             if !outcomes.is_empty() {
                 self.carry_out(term, outcomes);
             }
@@ -190,7 +202,9 @@ impl Driver {
     fn change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
         self.scheduler.change(subject, namespace, name, object);
         if subject == Subject::Pod && object.is_none() {
-            self.told.remove(&(Str::from(namespace), Str::from(name)));
+            let pod = (Str::from(namespace), Str::from(name));
+            self.told.remove(&pod);
+            self.recorder.deleted(&pod);
         }
     }
 
@@ -208,13 +222,15 @@ impl Driver {
             return;
         }
         let results = self.runtime.block_on(self.cluster.bind(term, &assigned));
+        let now = self.clock.now();
         for (assignment, bound) in assigned.into_iter().zip(results) {
+            self.recorder.finished(&assignment, bound, now);
             self.told.remove(&(assignment.namespace.clone(), assignment.name.clone()));
             if bound {
                 self.tell_scheduled(term, &assignment);
             } else {
                 // deleted or bound by somebody else meanwhile: the change for that will arrive
-                self.scheduler.forget(&assignment, self.clock.now());
+                self.scheduler.forget(&assignment, now);
             }
         }
     }
@@ -229,6 +245,7 @@ impl Driver {
             self.runtime.block_on(self.cluster.write(term, Write::Claim { namespace, name, patch }))
         });
         if !told {
+            self.recorder.finished(assignment, false, self.clock.now());
             self.scheduler.forget(assignment, self.clock.now());
         }
     }

@@ -453,6 +453,11 @@ impl Gateway {
         self.core.definitions.serve(revision);
     }
 
+    /// The text of /metrics.
+    fn metrics(&self, py: Python<'_>) -> String {
+        py.detach(|| self.core.metrics_text())
+    }
+
     /// Show `text` (in Prometheus' format) at /metrics. It replaces earlier text with the same name.
     fn set_metrics(&self, name: String, text: String) {
         self.texts.lock().insert(name, text);

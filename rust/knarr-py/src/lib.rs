@@ -18,6 +18,7 @@ mod hollow;
 mod log_export;
 mod logs;
 mod machinery;
+mod metrics;
 mod nodeserver;
 mod ownership;
 mod pause;
@@ -55,6 +56,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     log_export::register(m)?;
     logs::register(m)?;
     machinery::register(m)?;
+    metrics::register(m)?;
     nodeserver::register(m)?;
     ownership::register(m)?;
     pause::register(m)?;

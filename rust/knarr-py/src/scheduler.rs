@@ -70,6 +70,11 @@ impl Scheduler {
         Ok(Scheduler(Mutex::new(Some(thread))))
     }
 
+    /// Its metrics in Prometheus' format; empty once it has stopped.
+    fn metrics(&self) -> String {
+        self.0.lock().as_ref().map(|thread| thread.metrics.render()).unwrap_or_default()
+    }
+
     /// Stop the thread. Does nothing if it has already stopped.
     fn stop(&self, py: Python<'_>) {
         let thread = self.0.lock().take();

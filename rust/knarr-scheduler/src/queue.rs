@@ -71,6 +71,11 @@ impl Queue {
         self.active.len()
     }
 
+    /// How many pods are ready, backing off, and parked.
+    pub fn lengths(&self) -> [usize; 3] {
+        [self.active.len(), self.backing_off.len(), self.parked.len()]
+    }
+
     /// Adds a pod, or records the change of a waiting one; `changed`: whether fields that affect scheduling changed.
     pub fn put(&mut self, key: &Key, uid: &Str, priority: i64, changed: bool) {
         if let Some(waiting) = self.waiting.get(key) {

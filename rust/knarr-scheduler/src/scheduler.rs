@@ -168,6 +168,11 @@ impl Scheduler {
         self.queue.len()
     }
 
+    /// The waiting pods that are ready to be tried, that back off, and that wait for a change.
+    pub fn pending(&self) -> [usize; 3] {
+        self.queue.lengths()
+    }
+
     /// When `schedule` may next have something to do; Some(now or earlier) if pods are ready.
     pub fn wakes_at(&self) -> Option<Instant> {
         let settles = self.claims_changed && !self.binding.is_empty();
@@ -353,6 +358,16 @@ impl Scheduler {
 
     /// Try up to `limit` waiting pods, in order.
     pub fn schedule(&mut self, now: Instant, limit: usize) -> Vec<Outcome> {
+        self.schedule_observed(now, limit, &mut |_, _| {})
+    }
+
+    /// The same. After the search for each pod or gang, `searched` gets its scheduler's name and the outcomes.
+    pub fn schedule_observed(
+        &mut self,
+        now: Instant,
+        limit: usize,
+        searched: &mut dyn FnMut(&Str, &[Outcome]),
+    ) -> Vec<Outcome> {
         let mut outcomes = self.bound_claims(now);
         let released = self.release_gangs(now);
         if !released.is_empty() {
@@ -369,8 +384,10 @@ impl Scheduler {
                 self.queue.remove(&key);
                 continue;
             };
+            let before = outcomes.len();
             if let Some(gang) = &pod.gang {
                 outcomes.extend(self.schedule_gang(&key, &pod, gang, now));
+                searched(&pod.scheduler, &outcomes[before..]);
                 continue;
             }
             self.state.profile = self.profiles[profile].0.clone();
@@ -413,6 +430,7 @@ impl Scheduler {
                     outcomes.push(Outcome::Unschedulable(why));
                 }
             }
+            searched(&pod.scheduler, &outcomes[before..]);
         }
         outcomes
     }

@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 from knarr.agent.host.cgroups import Accounts, interfaces
+from knarr.agent.host.disk_io import DiskIo
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, ContainerStats, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.server import metrics
 from knarr.agent.server.metrics import NodeUsage, PodUsage
+from knarr.kits import prometheus
 
 SECOND = 1_000_000_000
 POD: dict[str, Any] = {
@@ -29,14 +31,15 @@ USAGE = PodUsage(
     [(CONTAINER, ContainerStats("id", 9 * SECOND, 2 * SECOND, 300, 200, 100, 7))],
     "s",
     "/kubepods/podu",
-    {"id": Accounts(memory=400, cache=50, periods=10, throttled_periods=3, throttled_ns=SECOND)},
+    {"id": Accounts(400, 50, 10, 3, SECOND, swap=8, disks=(DiskIo("8:0", 1, 512, 2, 1024),))},
     interfaces(NET),
+    sandbox_image="pause:1",
 )
 NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5, 100)
 
 
 def test_resource_metrics_are_those_of_metrics_server() -> None:
-    text = metrics.text(metrics.resource(NODE, [USAGE]))
+    text = prometheus.text(metrics.resource(NODE, [USAGE]))
     for line in (
         "# TYPE container_cpu_usage_seconds_total counter",
         'container_cpu_usage_seconds_total{container="c",namespace="ns",pod="p"} 2.0 9000',
@@ -50,7 +53,8 @@ def test_resource_metrics_are_those_of_metrics_server() -> None:
 
 
 def test_cadvisor_s_names_carry_containers_and_networks() -> None:
-    lines = metrics.text(metrics.cadvisor(NODE, [USAGE])).splitlines()
+    disks = {"/dev/sda": DiskIo("8:0", 10, 5120, 20, 10240)}
+    lines = prometheus.text(metrics.cadvisor(NODE, [USAGE], disks)).splitlines()
 
     def value(metric: str, **labels: str) -> str:
         wanted = [f'{key}="{text}"' for key, text in labels.items()]
@@ -63,6 +67,10 @@ def test_cadvisor_s_names_carry_containers_and_networks() -> None:
     assert value("container_spec_memory_limit_bytes") == "1024" and value("container_spec_cpu_quota") == "50000"
     assert value("container_network_receive_bytes_total", interface="eth0", pod="p", namespace="ns") == "100"
     assert value("container_network_transmit_packets_dropped_total", interface="eth0") == "7"
+    assert value("container_network_receive_packets_total", image="pause:1", container="") == "2"
+    assert value("container_memory_swap", container="c") == "8"
+    assert value("container_fs_writes_bytes_total", container="c", device="/dev/sda") == "1024"
+    assert value("container_fs_reads_total", id="/", device="/dev/sda") == "10"
     assert value("machine_cpu_cores") == "2"
 
 

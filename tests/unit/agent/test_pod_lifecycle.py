@@ -154,7 +154,7 @@ async def test_a_critical_pod_is_not_evicted(node) -> None:
     node.run("p", {})
     await asyncio.gather(node.until_ready("critical"), node.until_ready("p"))
     for worker in node.agent.workers.values():
-        worker.evict("over its limit")
+        worker.evict("memory.available", "over its limit")
     await node.until_ended("p")
     assert node.ready("critical")
 

@@ -78,10 +78,12 @@ def test_the_words_of_an_eviction() -> None:
 )
 def test_a_pod_beyond_its_ephemeral_storage(disk: int, volumes: int, expected: str) -> None:
     limited = pod("p", limits={"ephemeral-storage": "2Mi"})
-    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == expected
+    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == (
+        ("ephemeralpodfs.limit", expected) if expected else None
+    )
     limited["spec"]["containers"].append({"name": "free"})
-    alone = 'Container c exceeded its local ephemeral storage limit "2Mi". ' if disk > 2 * MI else ""
-    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == alone
+    alone = ("ephemeralcontainerfs.limit", 'Container c exceeded its local ephemeral storage limit "2Mi". ')
+    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == (alone if disk > 2 * MI else None)
 
 
 def test_whom_a_node_under_pressure_still_takes() -> None:

@@ -24,7 +24,7 @@ from knarr.agent.pods.referenced_objects import volume_of
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import Budget, File
-from polling import DEADLINE_SECONDS
+from polling import DEADLINE_SECONDS, until
 
 #: What claims are bound to.
 VOLUMES: dict[str, dict[str, Any]] = {}
@@ -499,3 +499,15 @@ def test_a_container_does_not_start_without_its_block_device(tmp_path: Path) -> 
     volumes, _ = setup(context(tmp_path, SOURCES))
     with pytest.raises(ConfigError, match='cannot find volume "v" to pass into container "c"'):
         volumes.container_devices({"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]})
+
+
+async def test_a_local_claim_has_the_statistics_of_its_file_system(tmp_path: Path) -> None:
+    VOLUMES["measured"] = {"local": {"path": str(tmp_path)}}
+    claim = {"name": "v", "persistentVolumeClaim": {"claimName": "measured"}}
+    volumes = PodVolumes(context(tmp_path, SOURCES, claim))
+    assert await volumes.statistics() == []
+    assert await volumes.setup() == {}
+    (entry,), disk = await until(volumes.statistics), os.statvfs(tmp_path)
+    assert (entry["name"], entry["pvcRef"]) == ("v", {"name": "measured", "namespace": "ns"})
+    assert 0 < entry["availableBytes"] <= entry["capacityBytes"] == disk.f_blocks * disk.f_frsize
+    assert volumes.states() == [("kubernetes.io/local-volume", True)]

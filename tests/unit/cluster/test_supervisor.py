@@ -77,6 +77,8 @@ def test_a_failed_certificate_check_is_repeated_soon(
     running.renewal.wait()
     running.renew()
     assert (running.renewal_at <= time.monotonic() + supervisor.RENEWAL_RETRY_SECONDS) == retried
+    count = running.config.paths.renewal_failures
+    assert (count.read_text() if count.exists() else "0") == str(int(retried))
 
 
 @pytest.mark.parametrize(

@@ -22,9 +22,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from .. import metrics
 from ..pods.resources import cpu_weight
 from ..runtime import CgroupDriver, Limits
-from . import slices
+from . import disk_io, slices
 
 log = logging.getLogger(__name__)
 
@@ -50,13 +51,16 @@ class Interface(NamedTuple):
 
 @dataclass(frozen=True)
 class Accounts:
-    """Counters of a container's cgroup that the runtime does not report. Memory in bytes, times in nanoseconds."""
+    """Counters of a container's cgroup that the runtime does not report. Memory in bytes, times in nanoseconds.
+    swap: None if the kernel does not count it."""
 
     memory: int = 0
     cache: int = 0
     periods: int = 0
     throttled_periods: int = 0
     throttled_ns: int = 0
+    swap: int | None = None
+    disks: tuple[disk_io.DiskIo, ...] = ()
 
 
 def root_path(instance: str, driver: CgroupDriver) -> str:
@@ -120,6 +124,10 @@ class Cgroups:
 
     def create(self, path: str, limits: Limits, pids: int | None = None) -> None:
         """Create a group or update its limits. Raises OSError, also if a limit cannot be enforced."""
+        with metrics.CGROUPS.time("update" if self._directory("cpu", path).exists() else "create"):
+            self._create(path, limits, pids)
+
+    def _create(self, path: str, limits: Limits, pids: int | None) -> None:
         for controller, limit in (("memory", limits.memory), ("cpu", limits.cpu_quota > 0), ("pids", pids)):
             if limit and not self.has(controller):
                 raise OSError(missing_controller(controller))
@@ -171,12 +179,15 @@ class Cgroups:
         Raises OSError if systemd cannot stop a slice."""
         folders = [folder for _, folder in self._folders(path)]
         groups = [Path(base) for folder in folders for base, _, _ in os.walk(folder, topdown=False)]
-        if groups and kill and path.endswith(slices.SUFFIX):
-            for group in groups:  # otherwise systemd gives them another grace period
-                _kill(group)
-            slices.stop(Path(path).name)
-        for group in groups:
-            _remove(group, kill)
+        if not groups:
+            return
+        with metrics.CGROUPS.time("destroy"):
+            if kill and path.endswith(slices.SUFFIX):
+                for group in groups:  # otherwise systemd gives them another grace period
+                    _kill(group)
+                slices.stop(Path(path).name)
+            for group in groups:
+                _remove(group, kill)
 
     def remove_node(self, instance: str) -> None:
         """Kill all pods of an agent and remove its groups, whichever driver created them. Raises OSError."""
@@ -208,17 +219,21 @@ class Cgroups:
             cpu, memory = _counts(folder / "cpu.stat"), _counts(folder / "memory.stat")
             throttled = cpu.get("throttled_usec", 0) * 1000
             used = _number(folder / "memory.current")
+            swap = _number(file) if (file := folder / "memory.swap.current").exists() else None
         else:
             cpu = _counts(self.root / "cpu" / path.lstrip("/") / "cpu.stat")
             memory = _counts(self.root / "memory" / path.lstrip("/") / "memory.stat")
             throttled = cpu.get("throttled_time", 0)
             used = _number(self.root / "memory" / path.lstrip("/") / "memory.usage_in_bytes")
+            swap = memory.get("total_swap")
         return Accounts(
             memory=used,
             cache=memory.get("file", 0) if self.unified else memory.get("total_cache", 0),
             periods=cpu.get("nr_periods", 0),
             throttled_periods=cpu.get("nr_throttled", 0),
             throttled_ns=throttled,
+            swap=swap,
+            disks=disk_io.of_cgroup(self._directory("blkio", path), self.unified),
         )
 
     def processes(self, path: str) -> int:

@@ -26,10 +26,10 @@ from knarr.agent.log_store.shipping_transports import (
     RejectedError,
     Transport,
 )
-from knarr.agent.server.metrics import escape_label
 from knarr.kits.log_credentials import CredentialsError
 from knarr.kits.log_settings import LogEndpoint, LogSettings
 from knarr.kits.paths import make_directory, short_id, write_atomic
+from knarr.kits.prometheus import escape_label
 from knarr.kits.tasks import Backoff, report_failure, report_healthy
 
 log = logging.getLogger(__name__)

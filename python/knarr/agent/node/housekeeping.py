@@ -18,6 +18,7 @@ from pathlib import Path
 from knarr.kits.tasks import report_healthy
 from knarr.kits.tree import disk_usage
 
+from .. import metrics
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups, root_path
 from ..images import garbage_collection
@@ -66,6 +67,8 @@ class Housekeeper:
         self._images: dict[str, Record] = {}
         self._collected = -math.inf
         self.pressures = pressure.Pressures()
+        for signal in (*thresholds, pressure.POD_LIMIT, pressure.CONTAINER_LIMIT, pressure.EMPTY_DIR_LIMIT):
+            metrics.EVICTIONS.start(signal)
 
     async def run(self) -> None:
         while True:
@@ -89,7 +92,7 @@ class Housekeeper:
         gone = False
         for worker in limited:
             if why := pressure.over_limit(await asyncio.to_thread(self._usage, worker, stats)):
-                worker.evict(why)
+                worker.evict(*why)
                 gone = True
         if signals and not gone:
             await self._reclaim(signals[0], seen, running, stats)
@@ -130,7 +133,7 @@ class Housekeeper:
         for usage in pressure.rank(signal, usages):
             if not pressure.is_critical(usage.pod):
                 text = pressure.message(signal, self._thresholds, seen, usage)
-                by_pod[id(usage.pod)].evict(text, disruption=True)
+                by_pod[id(usage.pod)].evict(signal, text, disruption=True)
                 return
         log.warning("no pod to evict: resource=%s", name)
 

@@ -17,6 +17,7 @@ from knarr.pods import Placement, pod_total, qos_class
 from ..pods.observed import Rejection
 
 MEMORY, PIDS = "memory.available", "pid.available"
+POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"
 THRESHOLDS: Final[Mapping[str, str]] = {
     MEMORY: "100Mi",
     "nodefs.available": "10%",
@@ -134,8 +135,8 @@ def message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen]
     return text
 
 
-def over_limit(usage: Usage) -> str:
-    """Why a pod exceeds its ephemeral-storage limits, or ""."""
+def over_limit(usage: Usage) -> tuple[str, str] | None:
+    """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
     limits = {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]
         for c in usage.pod["spec"]["containers"]
@@ -143,11 +144,11 @@ def over_limit(usage: Usage) -> str:
     }
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
     if limits and len(limits) == len(usage.pod["spec"]["containers"]) and usage.total_disk > total:
-        return f"Pod ephemeral local storage usage exceeds the total limit of containers {binary(total)}. "
+        return POD_LIMIT, f"Pod ephemeral local storage usage exceeds the total limit of containers {binary(total)}. "
     for name, limit in limits.items():
         if 0 < whole(quantity(limit)) < usage.disk.get(name, 0):
-            return f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
-    return ""
+            return CONTAINER_LIMIT, f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
+    return None
 
 
 def limits_disk(pod: Mapping[str, Any]) -> bool:

@@ -114,6 +114,9 @@ class PodActions:
     async def volume_statistics(self) -> list[dict[str, Any]]:
         return [] if self._cleaned else await self._volumes.statistics()
 
+    def volume_states(self) -> list[tuple[str, bool]]:
+        return [] if self._cleaned else self._volumes.states()
+
     def _shares_claim(self, claim: str) -> bool:
         """Whether another running pod has this claim. One that is being deleted leaves the volume to its successor."""
         return any(

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
 from knarr.kits.tasks import Backoff, report_failure, report_healthy
 
+from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from .podspec import AGENT, POD_UID
 
@@ -145,12 +147,15 @@ class Pleg:
                 return
 
     async def run_lists(self) -> None:
-        failures = 0
+        failures, began = 0, time.monotonic()
         while True:
             await self._pause()
+            last, began = began, time.monotonic()
+            metrics.RELIST_INTERVAL.observe(began - last)
             try:
                 self._missed = False
-                await self.relist()
+                with metrics.RELIST.time():
+                    await self.relist()
             except RuntimeCallError as error:
                 log.info("could not list the containers: error=%s", error)
                 self._missed = True

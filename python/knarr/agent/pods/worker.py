@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import time
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
@@ -16,7 +17,8 @@ from typing import Any
 
 from knarr.kits.tasks import Backoff, describe_error, supervise
 
-from ..node.pressure import is_critical
+from .. import metrics
+from ..node.pressure import EMPTY_DIR_LIMIT, is_critical
 from ..runtime import Container, ContainerState, Sandbox
 from ..volumes import in_disk_thread, unused
 from . import interrupted
@@ -58,6 +60,10 @@ class PodWorker(PodActions):
         self._status: dict[str, Any] = dict(pod.get("status") or {})
         self._shutdown_grace: int | None = None
         self._stopped = asyncio.Event()
+        is_pending = self._status.get("phase", "Pending") == "Pending"
+        self._pending_since = time.monotonic() if is_pending else None
+        # What keeps the worker busy, in a kubelet's words, and since when.
+        self._operation: tuple[str, float] | None = ("create", time.monotonic())
 
     @property
     def ended(self) -> bool:
@@ -78,6 +84,7 @@ class PodWorker(PodActions):
         if before["spec"] != pod["spec"] or changed:
             self._spec_changed()
             self._reset_backoffs(before)
+            self._operation = self._operation or ("update", time.monotonic())
         self._latch.set()
 
     def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
@@ -102,9 +109,10 @@ class PodWorker(PodActions):
         self._rejection = rejection
         self._latch.set()
 
-    def evict(self, message: str, disruption: bool = False) -> None:
-        """End the pod at once, for the node's sake, unless it is critical."""
+    def evict(self, signal: str, message: str, disruption: bool = False) -> None:
+        """End the pod at once, for the node's sake, unless it is critical. signal: what it used too much of."""
         if self._rejection is None and not is_critical(self.pod):
+            metrics.EVICTIONS.increment(signal)
             self._tell("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
@@ -159,14 +167,23 @@ class PodWorker(PodActions):
         clock = self._shared.clock
         try:
             while not self.finished:
+                self._operation = self._operation or ("sync", time.monotonic())
                 wake = self._sync(clock())
+                if not self._doing:
+                    self._end_operation()
                 await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
                 error, self._action_error = self._action_error, None
                 if error is not None:
                     raise error
+            self._end_operation()
         except Exception as failure:
             self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
             raise
+
+    def _end_operation(self) -> None:
+        if self._operation is not None:
+            (kind, began), self._operation = self._operation, None
+            metrics.POD_WORKER.observe(time.monotonic() - began, "kill" if self._gone or deleting(self.pod) else kind)
 
     def _sync(self, now: float) -> float:
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
@@ -245,6 +262,9 @@ class PodWorker(PodActions):
         pod = {**self.pod, "status": self._status}
         self._status = pod_status(pod, observed, self._shared.host, now)
         self.pod = {**self.pod, "status": self._status}
+        if self._pending_since is not None and self._status.get("phase") == "Running":
+            metrics.POD_START.observe(time.monotonic() - self._pending_since)
+            self._pending_since = None
         if not self._gone:
             self._reporter.offer(self._status)
 
@@ -323,7 +343,7 @@ class PodWorker(PodActions):
         over = await in_disk_thread(self._volumes.over_limit)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
-            self.evict(text)
+            self.evict(EMPTY_DIR_LIMIT, text)
 
     # Probes
 

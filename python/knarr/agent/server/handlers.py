@@ -3,8 +3,8 @@ sockets or TLS.
 
 | path | answer |
 | --- | --- |
-| /healthz, /pods, /stats/summary | Whole |
-| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes | Whole, in Prometheus' text format |
+| /healthz, /configz, /pods, /stats/summary | Whole |
+| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Whole, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
 | /logSearch | Chunks: lines of the log store, as JSON |
 | /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
@@ -25,9 +25,11 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from knarr.client import ApiError
-from knarr.kits import tree
+from knarr.kits import prometheus, tree
 from knarr.kits.log_query import LogQuery
+from knarr.kits.process_metrics import process_metrics
 
+from ..host import disk_io
 from ..host.cgroups import Cgroups
 from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.status import Machine
@@ -84,7 +86,8 @@ class PodView(Protocol):
 
 
 class Handlers:
-    """pods(): the workers. machine(): the last measurement. volumes_dir: where `local-path` volumes are."""
+    """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes_dir:
+    where `local-path` volumes are."""
 
     def __init__(
         self,
@@ -92,13 +95,16 @@ class Handlers:
         facts: Callable[[], NodeFacts],
         pods: Callable[[], Sequence[PodView]],
         machine: Callable[[], Machine],
-        counters: Callable[[], Mapping[str, float]],
+        own_metrics: Callable[[], str],
         volumes_dir: Path,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
-        self._machine, self._counters = machine, counters
+        self._machine, self._own_metrics = machine, own_metrics
         self._volumes_dir = volumes_dir
         self._started = time.time()
+        self._health_checks = 0
+        self.configz: Mapping[str, Any] = {}
+        self.sandbox_image = "sandbox"  # a runtime that knarr did not start chooses its own
         self.cgroups: Cgroups | None = None
         self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
         self.volume_statistics: Callable[[], Mapping[str, Awaitable[list[dict[str, Any]]]]] = dict  # by pod uid
@@ -125,22 +131,27 @@ class Handlers:
     async def _route(self, method: str, parts: list[str], query: Query) -> Whole | Chunks | Upgrade:
         match parts:
             case ["healthz"] | ["healthz", "ping"]:
+                self._health_checks += 1
                 return _text(200, "ok")
+            case ["configz"]:
+                return _json(self.configz)
             case ["pods"]:
                 items = [{k: v for k, v in p.pod.items() if k not in ("kind", "apiVersion")} for p in self._pods()]
                 return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
             case ["metrics"]:
-                counters = "".join(f"{name} {value!r}\n" for name, value in sorted(self._counters().items()))
-                volumes = metrics.text(metrics.volumes(await self._volume_usage()))
-                return _metrics(counters + volumes.lstrip())
+                volumes = metrics.volumes(await self._volume_usage())
+                return _metrics(self._own_metrics() + prometheus.text(volumes))
+            case ["metrics", "slis"]:
+                return _metrics(prometheus.text(metrics.slis(self._health_checks)) + process_metrics())
             case ["metrics", "resource"]:
                 pods = await self._usage()
-                return _metrics(metrics.text(metrics.resource(self._node(pods), pods)))
+                return _metrics(prometheus.text(metrics.resource(self._node(pods), pods)))
             case ["metrics", "cadvisor"]:
                 pods = await self._usage(details=True)
-                return _metrics(metrics.text(metrics.cadvisor(self._node(pods), pods)))
+                disks = disk_io.of_machine() if self._facts().real else {}
+                return _metrics(prometheus.text(metrics.cadvisor(self._node(pods), pods, disks)))
             case ["metrics", "probes"]:
-                return _metrics(metrics.text(metrics.probes(self._probe_counts())))
+                return _metrics(prometheus.text(metrics.probes(self._probe_counts())))
             case ["stats", "summary"]:
                 pods = await self._usage(details=True)
                 usage = await self._volume_usage()
@@ -276,7 +287,7 @@ class Handlers:
             ready = max((s for s in view.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
             used = [(c, by_id[i]) for i, c in view.containers.items() if i in by_id]
             usage = PodUsage(view.pod, used, ready.id if ready else "", cgroup(view.pod, self._facts()))
-            found.append(usage)
+            found.append(replace(usage, sandbox_image=self.sandbox_image))
         if not details or self.cgroups is None:
             return found
         return await asyncio.to_thread(_with_details, self.cgroups, found)
@@ -338,4 +349,4 @@ def _json(value: Any) -> Whole:
 
 
 def _metrics(text: str) -> Whole:
-    return Whole(200, "text/plain; version=0.0.4; charset=utf-8", text.encode())
+    return Whole(200, prometheus.CONTENT_TYPE, text.encode())

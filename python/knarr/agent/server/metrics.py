@@ -6,18 +6,19 @@ k8s.io/kubelet/pkg/apis/stats/v1alpha1; the names of /metrics/cadvisor are cAdvi
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
+from knarr.kits.prometheus import Family, Labels, Sample
 from knarr.kits.quantity import amount, milli, whole
 
 from ..host.cgroups import Accounts, Interface
+from ..host.disk_io import DiskIo
 from ..pods.observed import timestamp
 from ..pods.podspec import every_container
 from ..runtime import Container, ContainerStats
 
-Labels = Mapping[str, str]
 _VOLUME_METRICS = {
     "available_bytes": "availableBytes",
     "capacity_bytes": "capacityBytes",
@@ -26,21 +27,6 @@ _VOLUME_METRICS = {
     "inodes_free": "inodesFree",
     "inodes_used": "inodesUsed",
 }
-
-
-class Sample(NamedTuple):
-    """at: nanoseconds since the epoch, 0 for none."""
-
-    labels: Labels
-    value: float
-    at: int = 0
-
-
-class Family(NamedTuple):
-    name: str
-    type: Literal["counter", "gauge"]
-    help: str
-    samples: Sequence[Sample]
 
 
 @dataclass(frozen=True)
@@ -55,6 +41,7 @@ class PodUsage:
     accounts: Mapping[str, Accounts] = field(default_factory=dict)
     interfaces: Sequence[Interface] = ()
     volumes: Sequence[Mapping[str, Any]] = ()
+    sandbox_image: str = ""
 
     @property
     def labels(self) -> dict[str, str]:
@@ -91,25 +78,6 @@ class NodeUsage:
     pids_max: int
 
 
-def text(families: Iterable[Family]) -> str:
-    """Prometheus' text format, version 0.0.4, without empty families."""
-    lines = []
-    for family in families:
-        if not family.samples:
-            continue
-        lines.append(f"# HELP {family.name} {family.help}")
-        lines.append(f"# TYPE {family.name} {family.type}")
-        for sample in family.samples:
-            labels = ",".join(f'{name}="{escape_label(value)}"' for name, value in sample.labels.items())
-            moment = f" {sample.at // 1_000_000}" if sample.at else ""
-            lines.append(f"{family.name}{'{' + labels + '}' if labels else ''} {sample.value!r}{moment}")
-    return "\n".join(lines) + "\n"
-
-
-def escape_label(value: str) -> str:
-    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-
-
 def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
     """/metrics/resource, which metrics-server reads."""
     cpu, memory, starts, pod_cpu, pod_memory = [], [], [], [], []
@@ -137,8 +105,8 @@ def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
     ]
 
 
-def cadvisor(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
-    """/metrics/cadvisor: containers, and the network of each pod."""
+def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, DiskIo]) -> list[Family]:
+    """/metrics/cadvisor: containers, the network of each pod, and the machine's disks (by their paths)."""
     found: dict[str, Family] = {}
 
     def add(name: str, type: Literal["counter", "gauge"], help: str, labels: Labels, value: float, at: int) -> None:
@@ -148,6 +116,14 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
         assert isinstance(family.samples, list)
         family.samples.append(Sample(labels, value, at))
 
+    def add_disk(labels: Labels, disk: DiskIo, at: int) -> None:
+        labels = {**labels, "device": devices.get(disk.number, disk.number)}
+        for word, count in zip(disk._fields[1:], disk[1:], strict=True):
+            add(f"container_fs_{word}_total", "counter", f"Cumulative {word.replace('_', ' in ')}", labels, count, at)
+
+    devices = {disk.number: path for path, disk in disks.items()}
+    for disk in disks.values():
+        add_disk({"container": "", "id": "/", "image": "", "name": "", "namespace": "", "pod": ""}, disk, node.at)
     for pod in pods:
         specs = {spec["name"]: spec for spec in every_container(pod.pod)}
         for container, stats in pod.containers:
@@ -190,13 +166,18 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
                 add("container_cpu_cfs_throttled_periods_total", "counter", "Throttled periods", labels, cut, at)
                 lost = accounts.throttled_ns / 1e9
                 add("container_cpu_cfs_throttled_seconds_total", "counter", "Time throttled", labels, lost, at)
+                if accounts.swap is not None:
+                    add("container_memory_swap", "gauge", "Bytes of swap in use", labels, accounts.swap, at)
+                for disk in accounts.disks:
+                    add_disk(labels, disk, at)
             limits = (specs.get(container.name, {}).get("resources") or {}).get("limits") or {}
             memory = whole(amount(limits, "memory"))
             add("container_spec_memory_limit_bytes", "gauge", "Memory limit, 0 for none", labels, memory, at)
             if cores := milli(amount(limits, "cpu")):
                 add("container_spec_cpu_period", "gauge", "CPU period in microseconds", labels, 100_000, at)
                 add("container_spec_cpu_quota", "gauge", "CPU quota in microseconds", labels, cores * 100, at)
-        box = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": "", "name": pod.sandbox, **pod.labels}
+        box = {"container": "", "id": f"{pod.cgroup}/{pod.sandbox}", "image": pod.sandbox_image}
+        box |= {"name": pod.sandbox, **pod.labels}
         for interface in pod.interfaces:
             labels = {**box, "interface": interface.name}
             for direction, counts in (("receive", interface[1:5]), ("transmit", interface[5:9])):
@@ -214,6 +195,16 @@ def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
     samples = [Sample(dict(labels), count) for labels, count in sorted(counts.items())]
     words = "Cumulative number of a liveness, readiness or startup probe for a container by result"
     return [Family("prober_probe_total", "counter", words, samples)]
+
+
+def slis(checks: int) -> list[Family]:
+    """/metrics/slis. checks: requests of /healthz, whose only check is that the agent responds."""
+    labels = {"name": "ping", "type": "healthz"}
+    last, total = [Sample(labels, 1)] if checks else [], [Sample({**labels, "status": "success"}, checks)]
+    return [
+        Family("kubernetes_healthcheck", "gauge", "Whether a health check passed the last time", last),
+        Family("kubernetes_healthchecks_total", "counter", "Health checks by result", total),
+    ]
 
 
 def volumes(by_pod: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Family]:

@@ -19,7 +19,7 @@ from ..pods.env import ConfigError, Sources
 from ..pods.podspec import every_container
 from ..pods.podspec import subpath as wanted_subpath
 from ..runtime import Device, Mount
-from . import nested, propagation, subpath
+from . import measure, nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
 from .csi.volume import CsiVolume
@@ -99,12 +99,13 @@ class PodVolumes:
         async def one(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
             try:
-                if name not in self._volumes:
-                    self._volumes[name] = make(volume, self._context)
-                made = self._volumes[name]
-                await made.fetch(budget)
-                if self._context.files:
-                    await self.disk.run(made.setup)
+                with measure.operation("volume_mount", lambda: [self._plugin(volume)]):
+                    if name not in self._volumes:
+                        self._volumes[name] = make(volume, self._context)
+                    made = self._volumes[name]
+                    await made.fetch(budget)
+                    if self._context.files:
+                        await self.disk.run(made.setup)
             except (VolumeError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 return str(error)
             self._ready.add(name)
@@ -115,6 +116,10 @@ class PodVolumes:
 
     async def teardown(self) -> None:
         """Unmount and remove the pod's directory, after the work that has begun there. Raises OSError."""
+        with measure.operation("volume_unmount", lambda: [plugin for plugin, is_ready in self.states() if is_ready]):
+            await self._teardown()
+
+    async def _teardown(self) -> None:
         context = self._context
         if context.csi is not None and context.csi.has_volumes(uid := context.pod["metadata"]["uid"]):
             await self.disk.run(lambda: None)
@@ -126,10 +131,20 @@ class PodVolumes:
         await self.disk.run(lambda: teardown(context.pod_dir, context.mounts))
 
     async def statistics(self) -> list[dict[str, Any]]:
-        """The entries of the stats summary for those volumes that a driver measures, without their time."""
+        """The entries of the stats summary for claims and CSI volumes, without their time."""
         measurable = {name: each for name, each in self._volumes.items() if isinstance(each, Claim | CsiVolume)}
         results = await asyncio.gather(*(volume.statistics() for volume in measurable.values()))
         return [{"name": name, **result} for name, result in zip(measurable, results, strict=True) if result]
+
+    def states(self) -> list[tuple[str, bool]]:
+        """For each volume whose setup has begun: its plugin, and whether it is ready."""
+        begun = (each for each in self._context.pod["spec"].get("volumes") or () if each["name"] in self._volumes)
+        return [(self._plugin(volume), volume["name"] in self._ready) for volume in begun]
+
+    def _plugin(self, volume: Mapping[str, Any]) -> str:
+        made, csi = self._volumes.get(volume["name"]), self._context.csi
+        source = made.source if isinstance(made, Claim) else volume
+        return measure.plugin_name(source, lambda driver: csi is not None and csi.registered(driver) is not None)
 
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)

@@ -19,6 +19,7 @@ from ..pods.security import UID_MAX
 from .base import Budget, Context, VolumeError
 from .csi.volume import CsiVolume
 from .host_path import HostPath
+from .measure import FilesystemUsage
 from .nfs import Nfs
 from .ownership import own_persistent
 
@@ -43,6 +44,7 @@ class Claim:
         self._volume: Mapping[str, Any] = {}
         self._remote: CsiVolume | Nfs | None = None
         self._ready = self._in_use = False
+        self._usage = FilesystemUsage()
         self.path, self.read_only, self.managed = Path("/"), read_only, False
 
     async def fetch(self, budget: Budget) -> None:
@@ -81,9 +83,18 @@ class Claim:
     def is_block(self) -> bool:
         return bool(self._volume.get("spec", {}).get("volumeMode") == "Block")
 
+    @property
+    def source(self) -> Mapping[str, Any]:
+        """The spec of its PersistentVolume; empty until that is known."""
+        spec: Mapping[str, Any] = self._volume.get("spec", {})
+        return spec
+
     async def statistics(self) -> dict[str, Any]:
         """Its entry in the stats summary, without name and time; empty if there is nothing to measure."""
-        measured = await self._remote.statistics() if isinstance(self._remote, CsiVolume) else {}
+        if isinstance(self._remote, CsiVolume):
+            measured = await self._remote.statistics()
+        else:
+            measured = await self._usage.measure(self.path) if self._ready and self._context.files else {}
         reference = {"name": self._name, "namespace": self._context.pod["metadata"]["namespace"]}
         return {**measured, "pvcRef": reference} if measured else {}
 

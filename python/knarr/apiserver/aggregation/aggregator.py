@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr import _core
+from knarr.apiserver import custom
 from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
 from knarr.apiserver.aggregation.documents import OpenApi, Published
 from knarr.apiserver.aggregation.monitor import Monitor
@@ -17,6 +18,7 @@ from knarr.apiserver.aggregation.registration import Registration
 from knarr.apiserver.discovery import GroupVersion, Priority, Registered
 from knarr.apiserver.http import Object
 from knarr.errors import NotFound
+from knarr.kits.prometheus import Counter, Family, Sample
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
@@ -52,6 +54,8 @@ class Aggregator:
         self._monitors: dict[str, Monitor] = {}
         self._stopping: list[Monitor] = []
         self._lock = threading.Lock()
+        words = "How often an APIService has become unavailable."
+        self._outages = Counter("aggregator_unavailable_apiservice_total", words, "name", "reason")
 
     def load_certificate(self, pki: Path) -> None:
         """Show the front proxy's certificate to aggregated servers, if there is one. Raises OSError, ValueError."""
@@ -85,11 +89,23 @@ class Aggregator:
             if known is not None:
                 found[name] = known
         if found != self._api_services:
+            self._count_outages(found)
             with self._lock:
                 self._api_services = found
                 self._update_monitors()
             self._publish()
         self._registration.notify(term, found)
+
+    def metrics(self) -> list[Family]:
+        samples = [Sample({"name": name}, int(not is_available(each))) for name, each in self._api_services.items()]
+        words = "Whether an APIService is unavailable."
+        return [Family("aggregator_unavailable_apiservice", "gauge", words, samples), self._outages.family()]
+
+    def _count_outages(self, found: Mapping[str, Object]) -> None:
+        for name, before in self._api_services.items():
+            if name in found and is_available(before) and not is_available(found[name]):
+                condition = custom.condition(found[name], "Available") or {}
+                self._outages.increment(name, condition.get("reason", "UnknownReason"))
 
     def _read(self, name: str) -> Object | None:
         try:

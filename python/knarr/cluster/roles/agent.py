@@ -49,6 +49,8 @@ def for_cluster(config: Config) -> None:
         tls_cert=paths.pki / "kubelet.crt",
         tls_key=paths.pki / "kubelet.key",
         client_ca=paths.pki / "ca.crt",
+        pki_dir=paths.pki,
+        renewal_failures=paths.renewal_failures,
         labels=registration.labels(config.labels),
         taints=registration.taints(config.initial_taints),
         host_paths=config.real and config.primary,

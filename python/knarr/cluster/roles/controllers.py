@@ -34,6 +34,7 @@ def _configured(config: Config, serial: int) -> RunConfig:
         root_ca=str(paths.pki / "ca.crt"),
         beside_server=True,
         on_ready=ready,
+        metrics_socket=paths.controllers_metrics,
         settings={
             "node_grace_seconds": config.node_monitor_grace_period,
             "signing_key": (paths.pki / "ca.key").read_text(),

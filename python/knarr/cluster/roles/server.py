@@ -13,12 +13,13 @@ from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.routes.join import requires_raft_ca
 from knarr.cluster import key_followers, log_config, master_node, notify, raft_ca, security, stores
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.metrics import master_metrics
 from knarr.cluster.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of
 from knarr.errors import OpenError
 
-# How often the store's metrics and the certificate files are checked.
+# How often the certificate files are checked.
 LOOK_SECONDS = 10
 # After a start, the Node is labelled as soon as the agent has registered it.
 REGISTRATION_POLL_SECONDS = 0.05
@@ -64,6 +65,7 @@ def run(config: Config) -> None:
         server = ApiServer.open(options)
     except OpenError as error:
         raise Refusal(str(error), error.hint) from None
+    server.host_metrics = lambda: master_metrics(config)
     if config.store:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerFollower(config, server, options)
@@ -75,14 +77,12 @@ def run(config: Config) -> None:
         supervised = notify.awaited()
         notify.ready()
         # a signal interrupts the wait, and its handler runs in between
-        server.publish()
         shown = written(config)
         if supervised:  # otherwise no agent follows
             label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
             finish_migration(server, config)
             master_node.reconcile(server.local, config)
-            server.publish()
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now
         keys.raise_if_missed()

@@ -7,7 +7,6 @@ module.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 import os
 import signal
@@ -16,6 +15,7 @@ import threading
 import uuid
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Final
 
 from knarr._core import View
@@ -28,7 +28,7 @@ from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import Controller, bind, subscribe, union
 from knarr.controllers.runtime.leadership import HEADER, Leadership
 from knarr.controllers.runtime.lease import Election, lead
-from knarr.controllers.runtime.metrics import Metrics
+from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
 from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.kits.tasks import supervise
@@ -45,7 +45,8 @@ class RunConfig:
     the cluster's CA for kube-root-ca.crt (None: that controller does not run). controllers: names, None for all.
     leader_elect: acquire a Lease first. beside_server: the server is a knarr master on this machine; act only while it
     leads. on_ready: called once, when every list is complete. own_accounts: use a ServiceAccount for each controller,
-    otherwise the process's own user. settings: grace periods etc., see the controllers."""
+    otherwise the process's own user. settings: grace periods etc., see the controllers. metrics_port: serves
+    /metrics on loopback. metrics_socket: serves them to the API server on this machine."""
 
     kubeconfig: str | os.PathLike[str] | None = None
     servers: tuple[str, ...] = ()
@@ -58,6 +59,7 @@ class RunConfig:
     own_accounts: bool = True
     metrics_port: int = 0
     settings: dict[str, Any] = field(default_factory=dict)
+    metrics_socket: Path | None = None
 
 
 def run(config: RunConfig) -> None:
@@ -130,7 +132,9 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
 
     async with asyncio.TaskGroup() as group:
         if config.metrics_port:
-            group.create_task(_serve_metrics(metrics, config.metrics_port))
+            group.create_task(serve_port(metrics, config.metrics_port))
+        if config.metrics_socket is not None:
+            group.create_task(serve_socket(metrics, config.metrics_socket))
         for source in sources.values():
             group.create_task(source.informer.run())
         await asyncio.gather(*(source.informer.synced.wait() for source in sources.values()))
@@ -217,19 +221,3 @@ def _follow_all(
         runner.read_catalog(catalog.catalog)
     group.create_task(supervise("catalog", catalog.run))
     return catalog
-
-
-async def _serve_metrics(metrics: Metrics, port: int) -> None:
-    """GET /metrics and /healthz on loopback; the path does not matter."""
-
-    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.closing(writer):
-            line = await reader.readline()
-            body = b"ok" if b"/healthz" in line else metrics.render().encode()
-            head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nConnection: close\r\n"
-            writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
-            await writer.drain()
-
-    server = await asyncio.start_server(answer, "127.0.0.1", port)
-    async with server:
-        await server.serve_forever()

@@ -1,14 +1,42 @@
-"""Metrics of the controllers. `render` writes them in Prometheus' text format."""
+"""Metrics of the controllers and their queues, and the servers that show them.
+
+Source of the queues' names and buckets: component-base `metrics/prometheus/workqueue`.
+"""
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import logging
+import socket
+from collections.abc import Callable
 from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Final
+
+from knarr.kits.paths import short_socket_path
+from knarr.kits.process_metrics import client_metrics, process_metrics
+from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, exponential, text
+
+_log = logging.getLogger(__name__)
+
+_WAIT_BUCKETS: Final = exponential(1e-8, 10, 10)
+_HELP: Final = {
+    "told": "Keys that changes have woken.",
+    "reconciles": "Calls of reconcile.",
+    "errors": "Reconciles and plans that failed.",
+    "writes": "Writes of plans.",
+    "seconds": "Time spent in reconcile.",
+}
+_QUEUES: Final = (
+    ("adds", "workqueue_adds_total", "counter", "Keys added to a controller's queue."),
+    ("retries", "workqueue_retries_total", "counter", "Keys added again after a failure."),
+    ("depth", "workqueue_depth", "gauge", "Keys that wait in a controller's queue."),
+)
 
 
 @dataclass(slots=True)
 class Counters:
-    """told: keys from changes; seconds: spent in reconcile."""
-
     told: int = 0
     reconciles: int = 0
     errors: int = 0
@@ -16,18 +44,79 @@ class Counters:
     seconds: float = 0.0
 
 
+@dataclass(slots=True)
+class QueueMetrics:
+    """waited: takes the seconds that a key was in the queue."""
+
+    waited: Callable[[float], None] = lambda _seconds: None
+    adds: int = 0
+    retries: int = 0
+    depth: int = 0
+
+
 class Metrics:
     def __init__(self) -> None:
         self._counters: dict[str, Counters] = {}
+        self._queues: dict[str, QueueMetrics] = {}
+        self._waits = Histogram("workqueue_queue_duration_seconds", "Time of a key in a queue.", _WAIT_BUCKETS, "name")
 
     def of(self, controller: str) -> Counters:
         return self._counters.setdefault(controller, Counters())
 
+    def queue(self, controller: str) -> QueueMetrics:
+        self._waits.start(controller)
+        return self._queues.setdefault(controller, QueueMetrics(lambda wait: self._waits.observe(wait, controller)))
+
     def render(self) -> str:
-        lines = []
+        """In Prometheus' text format, with the requests of this process."""
+        families = []
         for field in fields(Counters):
-            name = f"knarr_controller_{field.name}_total"
-            lines.append(f"# TYPE {name} counter")
-            for controller, counters in sorted(self._counters.items()):
-                lines.append(f'{name}{{controller="{controller}"}} {getattr(counters, field.name)}')
-        return "\n".join(lines) + "\n"
+            samples = [Sample({"controller": name}, getattr(each, field.name)) for name, each in self._counters.items()]
+            families.append(Family(f"knarr_controller_{field.name}_total", "counter", _HELP[field.name], samples))
+        for key, metric, kind, help_text in _QUEUES:
+            samples = [Sample({"name": name}, getattr(each, key)) for name, each in self._queues.items()]
+            families.append(Family(metric, kind, help_text, samples))
+        return text([*families, self._waits.family()]) + client_metrics()
+
+
+async def serve_port(metrics: Metrics, port: int) -> None:
+    """GET /metrics and /healthz on loopback; any other path is /metrics."""
+    async with await asyncio.start_server(_Responder(metrics, "process_"), "127.0.0.1", port) as server:
+        await server.serve_forever()
+
+
+async def serve_socket(metrics: Metrics, path: Path) -> None:
+    """The same for the API server on this host, which adds the text to its own. So the metrics of the process get
+    other names."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        try:
+            _bind(listener, path)
+        except OSError as error:
+            _log.warning("the controllers' metrics are not served", extra={"path": str(path), "error": str(error)})
+            return
+        responder = _Responder(metrics, "knarr_controllers_process_")
+        async with await asyncio.start_unix_server(responder, sock=listener) as server:
+            await server.serve_forever()
+
+
+def _bind(listener: socket.socket, path: Path) -> None:
+    path.unlink(missing_ok=True)
+    with short_socket_path(path) as address:
+        listener.bind(address)
+    path.chmod(0o600)
+
+
+@dataclass(frozen=True, slots=True)
+class _Responder:
+    metrics: Metrics
+    process_prefix: str
+
+    async def __call__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            if b"/healthz" in await reader.readline():
+                body = b"ok"
+            else:
+                body = (self.metrics.render() + process_metrics().replace("process_", self.process_prefix)).encode()
+            head = f"HTTP/1.1 200 OK\r\nContent-Type: {CONTENT_TYPE}\r\nConnection: close\r\n"
+            writer.write(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
+            await writer.drain()

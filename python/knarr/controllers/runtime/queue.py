@@ -11,17 +11,21 @@ The delays are those of client-go `util/workqueue/default_rate_limiters.go`.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections import deque
 from typing import Final
+
+from knarr.controllers.runtime.metrics import QueueMetrics
 
 _RETRY_FIRST: Final = 0.005  # seconds
 _RETRY_MAX: Final = 1000.0  # seconds
 
 
 class WorkQueue:
-    def __init__(self) -> None:
+    def __init__(self, metrics: QueueMetrics | None = None) -> None:
+        self._metrics = metrics or QueueMetrics()
         self._ready: deque[str] = deque()
-        self._dirty: set[str] = set()
+        self._dirty: dict[str, float] = {}  # with the time at which each was added
         self._active: set[str] = set()
         self._failures: dict[str, int] = {}
         # stored with their times, because uvloop's handle of a timer that is due at once does not know its time
@@ -38,7 +42,9 @@ class WorkQueue:
     def add(self, key: str) -> None:
         if key in self._dirty:
             return
-        self._dirty.add(key)
+        self._dirty[key] = time.monotonic()
+        self._metrics.adds += 1
+        self._metrics.depth = len(self._dirty)
         if key not in self._active:
             self._ready.append(key)
             self._wake()
@@ -60,7 +66,8 @@ class WorkQueue:
             self._waiters.append(waiter)
             await waiter
         key = self._ready.popleft()
-        self._dirty.discard(key)
+        self._metrics.waited(time.monotonic() - self._dirty.pop(key))
+        self._metrics.depth = len(self._dirty)
         self._active.add(key)
         return key
 
@@ -74,6 +81,7 @@ class WorkQueue:
         """Add it again after the key's back-off, which is returned."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
+        self._metrics.retries += 1
         seconds: float = min(_RETRY_FIRST * 2 ** min(failures, 30), _RETRY_MAX)
         self.add_after(key, seconds)
         return seconds
@@ -85,6 +93,7 @@ class WorkQueue:
         for _, timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+        self._metrics.depth = 0
 
     def _due(self, key: str) -> None:
         self._timers.pop(key, None)

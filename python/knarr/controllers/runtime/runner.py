@@ -57,7 +57,7 @@ class Runner:
     ) -> None:
         self._may_act = may_act
         self.controller = controller
-        self.queue = WorkQueue()
+        self.queue = WorkQueue(metrics.queue(controller.name))
         self._views = views
         self._sources = sources
         self._read = [sources[watch.resource].view for watch in controller.watches]

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from knarr import _core
-from knarr.apiserver.figures import store_metrics
+from knarr.apiserver.metrics import store_metrics
 
 
 def test_every_figure_of_the_store_is_shown(tmp_path: Path) -> None:

@@ -1,0 +1,8 @@
+# Prometheus with knarr's scrape configuration and alerts: kubectl apply -k deploy/monitoring. See docs/monitoring.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources: [rbac.yaml, statefulset.yaml]
+configMapGenerator:
+  - name: prometheus
+    namespace: knarr-monitoring
+    files: [prometheus.yaml, alerts.yaml]

@@ -1,0 +1,58 @@
+"""Reads and writes of block devices: of the whole machine, and of one cgroup.
+
+Source: the kernel's Documentation/admin-guide: iostats.rst, cgroup-v2.rst (io.stat), cgroup-v1/blkio-controller.rst.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NamedTuple
+
+DISKSTATS: Final = Path("/proc/diskstats")
+_SECTOR_BYTES: Final = 512
+
+
+class DiskIo(NamedTuple):
+    """number: MAJOR:MINOR of the device."""
+
+    number: str
+    reads: int
+    reads_bytes: int
+    writes: int
+    writes_bytes: int
+
+
+def of_machine(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
+    """The devices that have been used, by their path in /dev."""
+    found = {}
+    for major, minor, name, *counts in _lines(diskstats):
+        reads, _, sectors_read, _, writes, _, sectors_written = map(int, counts[:7])
+        if reads or writes:
+            sizes = sectors_read * _SECTOR_BYTES, sectors_written * _SECTOR_BYTES
+            found[f"/dev/{name}"] = DiskIo(f"{major}:{minor}", reads, sizes[0], writes, sizes[1])
+    return found
+
+
+def of_cgroup(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
+    """The devices for which the kernel has counted something."""
+    if unified:
+        lines = _lines(directory / "io.stat")
+        devices = {number: dict(pair.split("=") for pair in pairs if "=" in pair) for number, *pairs in lines}
+        keys = "rios", "rbytes", "wios", "wbytes"
+        return tuple(DiskIo(number, *(int(each.get(key, 0)) for key in keys)) for number, each in devices.items())
+    counts, sizes = (
+        {(line[0], line[1]): int(line[2]) for line in _lines(directory / f"blkio.throttle.{name}") if len(line) == 3}
+        for name in ("io_serviced_recursive", "io_service_bytes_recursive")
+    )
+    return tuple(
+        DiskIo(number, *(each.get((number, kind), 0) for kind in ("Read", "Write") for each in (counts, sizes)))
+        for number in sorted({number for number, _ in counts})
+    )
+
+
+def _lines(path: Path) -> Iterator[list[str]]:
+    try:
+        return (line.split() for line in path.read_text().splitlines() if line)
+    except OSError:
+        return iter(())

@@ -1,0 +1,75 @@
+"""The metrics of a server's store, Raft group, scheduler and aggregator, in Prometheus' text format."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr import _core
+from knarr.kits.process_metrics import build_info
+from knarr.kits.prometheus import Family, Sample, gauge, text
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+_TOTALS: Final = (
+    ("proposals", "knarr_store_proposals_total", "counter", "Commands proposed since start."),
+    ("entries", "knarr_store_entries_total", "counter", "Log entries that hold these commands."),
+    ("syncs", "knarr_store_syncs_total", "counter", "Syncs of the log."),
+    ("snapshots", "knarr_store_snapshots_total", "counter", "Snapshots written since start."),
+    ("log_bytes", "knarr_store_log_bytes", "gauge", "Bytes of log since the last snapshot."),
+    ("audits", "knarr_store_audits_total", "counter", "Comparisons of the state in memory with its digest."),
+    ("audit_failures", "knarr_store_audit_failures_total", "counter", "Comparisons that found damaged memory."),
+)
+_SIZES = (
+    ("keys", "knarr_store_keys", "Keys with a live record."),
+    ("live_bytes", "knarr_store_live_bytes", "Live records and their share of the index."),
+    ("history_bytes", "knarr_store_history_bytes", "Superseded versions."),
+    ("changes", "knarr_store_changes", "Changes in history."),
+)
+
+
+def server_metrics(server: ApiServer, version: Mapping[str, str]) -> str:
+    """None of them needs a leader."""
+    standing, stats = server.store.standing(), server.store.stats()
+    is_embedded = "log_bytes" in stats
+    families = [
+        build_info(version),
+        gauge("knarr_leader", "Whether this master runs the scheduler and the controllers.", int(standing["leads"])),
+        gauge("knarr_store_available", "Whether this master can read and write.", int(standing["serves"])),
+        *server.aggregator.metrics(),
+    ]
+    if is_embedded:
+        help_text = "Live and history bytes at which a key space rejects all but deletions."
+        families.append(gauge("knarr_store_quota_bytes", help_text, _core.STORE_QUOTA_BYTES))
+        families += raft_metrics(standing, server.store.members()[1])
+    fsyncs = _core.fsync_metrics() if is_embedded else ""
+    scheduler = "" if server.scheduler is None else server.scheduler.metrics()
+    return text(families) + store_metrics(stats) + fsyncs + scheduler
+
+
+def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> list[Family]:
+    """Only the leader hears from all members, so only it reports their state."""
+    voters = sum(member["voter"] for member in members)
+    roles = [Sample({"role": "voter"}, voters), Sample({"role": "learner"}, len(members) - voters)]
+    known = [({"member": member["name"]}, member) for member in members if standing["leads"]]
+    heard = [Sample(labels, int(member["heard"])) for labels, member in known]
+    lags = [Sample(labels, member["lag"]) for labels, member in known if member["lag"] is not None]
+    return [
+        gauge("knarr_raft_term", "The current term; each election raises it.", standing["term"]),
+        Family("knarr_raft_members", "gauge", "Members of the group.", roles),
+        Family("knarr_raft_member_up", "gauge", "Whether the leader has recently heard from a member.", heard),
+        Family("knarr_raft_member_lag_entries", "gauge", "Entries of the leader's log that a member lacks.", lags),
+    ]
+
+
+def store_metrics(stats: Mapping[str, Any]) -> str:
+    """`Store.stats()` as text: totals since start, and sizes by key space."""
+    # An external store has no log here.
+    totals = [Family(name, kind, words, [Sample({}, stats[key])]) for key, name, kind, words in _TOTALS if key in stats]
+    spaces = {space: sizes for space, sizes in stats.items() if isinstance(sizes, Mapping)}
+    sizes = [
+        Family(name, "gauge", words, [Sample({"space": space}, sizes[key]) for space, sizes in spaces.items()])
+        for key, name, words in _SIZES
+    ]
+    return text(totals + sizes)

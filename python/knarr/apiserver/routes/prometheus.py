@@ -1,0 +1,20 @@
+"""/metrics: what the gateway has counted, and what the other parts of the master report at this moment."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from knarr.apiserver.http import Request, Response, Route
+from knarr.kits.prometheus import CONTENT_TYPE
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+
+def scrape(server: ApiServer, request: Request) -> Response:
+    """GET /metrics"""
+    server.publish()
+    return Response(200, server.gateway.metrics().encode(), CONTENT_TYPE)
+
+
+ROUTES = [Route("GET", "/metrics", scrape)]

@@ -1,0 +1,53 @@
+"""The metrics that all of knarr's processes have in common."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import Mapping
+from pathlib import Path
+
+from knarr import _core
+from knarr._core import client_metrics, process_metrics
+from knarr.kits.prometheus import Family, Sample, gauge
+
+__all__ = ["build_info", "certificate_expiry", "certificates", "client_metrics", "process_metrics", "version"]
+
+ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+
+
+def version(level: str) -> dict[str, str]:
+    """The content of /version. level: of Kubernetes, such as 1.34.2."""
+    major, minor, _ = level.split(".")
+    return {
+        "major": major,
+        "minor": minor,
+        "gitVersion": f"v{level}+knarr{_core.__version__}",
+        "gitCommit": "",
+        "gitTreeState": "clean",
+        "buildDate": "1970-01-01T00:00:00Z",
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": f"{platform.system().lower()}/{ARCHITECTURES.get(platform.machine(), platform.machine())}",
+    }
+
+
+def build_info(fields: Mapping[str, str]) -> Family:
+    """fields: of /version."""
+    labels = {"".join(f"_{c.lower()}" if c.isupper() else c for c in name): value for name, value in fields.items()}
+    return gauge("kubernetes_build_info", "The version, as labels.", 1, **labels)
+
+
+def certificate_expiry(directory: Path) -> dict[str, int]:
+    """Seconds since 1970, by the name of each `.crt` file. A file that is damaged or cannot be read has 0."""
+    found = {}
+    for path in sorted(directory.glob("*.crt")):
+        try:
+            found[path.stem] = _core.certificate_expiry(path.read_bytes()) or 0
+        except OSError:
+            found[path.stem] = 0
+    return found
+
+
+def certificates(expiry: Mapping[str, int]) -> Family:
+    samples = [Sample({"name": name}, seconds) for name, seconds in expiry.items()]
+    return Family("knarr_certificate_expiration_timestamp_seconds", "gauge", "When a certificate expires.", samples)

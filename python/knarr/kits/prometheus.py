@@ -1,0 +1,127 @@
+"""Counters and histograms, and Prometheus' text format. A series uses no memory before its first value."""
+
+from __future__ import annotations
+
+import time
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from itertools import accumulate
+from typing import Final, Literal, NamedTuple
+
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+DEFAULT_BUCKETS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
+SERIES_MAX: Final = 256
+"""Of one metric. Beyond this, values are recorded in one series with empty labels."""
+
+Labels = Mapping[str, str]
+
+
+class Sample(NamedTuple):
+    """at: nanoseconds since the epoch, 0 for none. suffix: follows the name of a histogram."""
+
+    labels: Labels
+    value: float
+    at: int = 0
+    suffix: str = ""
+
+
+class Family(NamedTuple):
+    name: str
+    type: Literal["counter", "gauge", "histogram"]
+    help: str
+    samples: Sequence[Sample]
+
+
+def gauge(name: str, help: str, value: float, **labels: str) -> Family:
+    """A gauge with one series."""
+    return Family(name, "gauge", help, [Sample(labels, value)])
+
+
+def exponential(first: float, factor: float, count: int) -> tuple[float, ...]:
+    """Upper bounds of buckets, rounded as in Prometheus' Go client."""
+    return tuple(accumulate(range(count - 1), lambda bound, _: bound * factor, initial=first))
+
+
+class _Metric:
+    """Each series is a list of numbers."""
+
+    def __init__(self, name: str, help: str, labels: Sequence[str], size: int) -> None:
+        self._name, self._help, self._labels, self._size = name, help, labels, size
+        self._series: dict[tuple[str, ...], list[float]] = {}
+
+    def _numbers(self, values: tuple[str, ...]) -> list[float]:
+        if (known := self._series.get(values)) is not None:
+            return known
+        if len(self._series) >= SERIES_MAX:
+            values = ("",) * len(values)
+        return self._series.setdefault(values, [0] * self._size)
+
+    def _each(self) -> Iterator[tuple[dict[str, str], list[float]]]:
+        for values, numbers in sorted(self._series.copy().items()):  # other threads may record meanwhile
+            yield dict(zip(self._labels, values, strict=True)), numbers.copy()
+
+    def start(self, *values: str) -> None:
+        """Show a series with zeros. Otherwise `rate` and `increase` miss its first value."""
+        self._numbers(values)
+
+
+class Counter(_Metric):
+    def __init__(self, name: str, help: str, *labels: str) -> None:
+        super().__init__(name, help, labels, 1)
+
+    def increment(self, *values: str) -> None:
+        self._numbers(values)[0] += 1
+
+    def family(self) -> Family:
+        return Family(self._name, "counter", self._help, [Sample(labels, count) for labels, (count,) in self._each()])
+
+
+class Histogram(_Metric):
+    """bounds: ascending, without infinity."""
+
+    def __init__(self, name: str, help: str, bounds: Sequence[float], *labels: str) -> None:
+        super().__init__(name, help, labels, len(bounds) + 2)  # then the bucket without a bound, and the sum
+        self._bounds = bounds
+
+    def observe(self, value: float, *values: str) -> None:
+        numbers = self._numbers(values)
+        numbers[bisect_left(self._bounds, value)] += 1
+        numbers[-1] += value
+
+    @contextmanager
+    def time(self, *values: str) -> Iterator[None]:
+        """Observe the seconds that a block takes, also if it raises."""
+        began = time.monotonic()
+        try:
+            yield
+        finally:
+            self.observe(time.monotonic() - began, *values)
+
+    def family(self) -> Family:
+        bounds = [*(repr(bound).removesuffix(".0") for bound in self._bounds), "+Inf"]
+        samples = []
+        for labels, (*counts, total) in self._each():
+            buckets = zip(bounds, accumulate(counts), strict=True)
+            samples += [Sample(labels | {"le": bound}, count, suffix="_bucket") for bound, count in buckets]
+            samples += [Sample(labels, total, suffix="_sum"), Sample(labels, sum(counts), suffix="_count")]
+        return Family(self._name, "histogram", self._help, samples)
+
+
+def text(families: Iterable[Family]) -> str:
+    """Prometheus' text format, version 0.0.4, without empty families."""
+    lines = []
+    for family in families:
+        if family.samples:
+            lines.append(f"# HELP {family.name} {family.help}\n# TYPE {family.name} {family.type}\n")
+        for sample in family.samples:
+            labels = ",".join(f'{name}="{escape_label(value)}"' for name, value in sample.labels.items())
+            moment = f" {sample.at // 1_000_000}" if sample.at else ""
+            lines.append(
+                f"{family.name}{sample.suffix}{'{' + labels + '}' if labels else ''} {sample.value!r}{moment}\n"
+            )
+    return "".join(lines)
+
+
+def escape_label(value: str) -> str:
+    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")

@@ -1,0 +1,68 @@
+"""The service proxy's metrics, under kube-proxy's names.
+
+Source: Kubernetes 1.34, pkg/proxy/metrics and pkg/proxy/endpointschangetracker.go.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from typing import Any, Final
+
+from knarr.kits.prometheus import Histogram, exponential
+
+TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
+_FAMILY: Final = "IPv4"
+
+SYNC: Final = Histogram(
+    "kubeproxy_sync_proxy_rules_duration_seconds",
+    "Time to bring the rules of Services up to date.",
+    exponential(0.001, 2, 15),
+    "ip_family",
+)
+PROGRAMMING: Final = Histogram(
+    "kubeproxy_network_programming_duration_seconds",
+    "Time from the change of a pod or Service until the rules contain it.",
+    (0.25, 0.5, *range(1, 60), *range(60, 120, 5), *range(120, 330, 30)),
+    "ip_family",
+)
+ALL: Final = (SYNC, PROGRAMMING)
+
+
+class SyncTimer:
+    """Remembers when the changes happened that the kernel does not have yet. Keys: namespace and name of a slice."""
+
+    def __init__(self) -> None:
+        self._started = time.time()
+        self._latest: dict[tuple[str, str], float] = {}
+        self._pending: dict[tuple[str, str], float] = {}
+
+    def put(self, item: Mapping[str, Any]) -> None:
+        """An EndpointSlice has changed. The removal of a pod leaves an old time in it, which does not count again."""
+        metadata = item["metadata"]
+        key = metadata["namespace"], metadata["name"]
+        with suppress(ValueError, OverflowError):  # users may write the annotation
+            changed = datetime.fromisoformat((metadata.get("annotations") or {}).get(TRIGGER_TIME, "")).timestamp()
+            if self._latest.get(key, self._started) < changed <= time.time():
+                self._latest[key] = changed
+                self._pending.setdefault(key, changed)
+
+    def remove(self, key: tuple[str, str]) -> None:
+        self._latest.pop(key, None)
+        self._pending.pop(key, None)
+
+    @contextmanager
+    def sync(self) -> Iterator[None]:
+        """Around one update of the kernel, with all changes so far."""
+        included, self._pending = self._pending, {}
+        try:
+            with SYNC.time(_FAMILY):
+                yield
+        except BaseException:
+            self._pending |= included
+            raise
+        PROGRAMMING.start(_FAMILY)
+        for changed in included.values():
+            PROGRAMMING.observe(time.time() - changed, _FAMILY)

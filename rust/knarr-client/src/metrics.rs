@@ -1,0 +1,34 @@
+//! The requests of all clients in this process, under client-go's names.
+//!
+//! Source: component-base `metrics/prometheus/restclient`.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use knarr_metrics::{Family, Histogram, head, sample};
+
+use crate::config::Server;
+
+const BOUNDS: [f64; 12] = [0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 15.0, 30.0, 60.0];
+
+static RESULTS: Family<AtomicU64, 3> = Family::new(["code", "method", "host"], AtomicU64::default);
+static DURATIONS: Family<Histogram, 2> = Family::new(["verb", "host"], || Histogram::new(&BOUNDS));
+
+/// status: None if there was no response.
+pub(crate) fn record(method: &Method, server: &Server, status: Option<StatusCode>, took: Duration) {
+    let (code, host) = (status.as_ref().map_or("<error>", StatusCode::as_str), server.authority.as_str());
+    RESULTS.with([code, method.as_str(), host], |count| _ = count.fetch_add(1, Relaxed));
+    DURATIONS.with([method.as_str(), host], |histogram| histogram.observe(took.as_secs_f64()));
+}
+
+/// Appends them in Prometheus' text format.
+pub fn write_metrics(out: &mut String) {
+    let name = "rest_client_requests_total";
+    head(out, name, "counter", "Requests to API servers, by HTTP code.");
+    RESULTS.each(|labels, count| sample(out, name, labels, count.load(Relaxed)));
+    let name = "rest_client_request_duration_seconds";
+    head(out, name, "histogram", "Time until the response of an API server began.");
+    DURATIONS.each(|labels, histogram| histogram.write(out, name, labels));
+}

@@ -1,0 +1,92 @@
+//! A histogram that threads share without a lock.
+
+use std::fmt::Write as _;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::sample;
+
+/// Upper bounds that begin with `first` and double.
+#[must_use]
+pub const fn doubling<const N: usize>(first: f64) -> [f64; N] {
+    let mut bounds = [first; N];
+    let mut at = 1;
+    while at < N {
+        bounds[at] = 2.0 * bounds[at - 1];
+        at += 1;
+    }
+    bounds
+}
+
+/// Counts values by the first upper bound that they do not exceed.
+#[derive(Debug)]
+pub struct Histogram {
+    bounds: &'static [f64],
+    /// One more than there are bounds. Their sum is the count, so a reader never sees the two disagree.
+    buckets: Box<[AtomicU64]>,
+    sum_bits: AtomicU64,
+}
+
+impl Histogram {
+    /// `bounds`: ascending, without infinity.
+    #[must_use]
+    pub fn new(bounds: &'static [f64]) -> Self {
+        Self { bounds, buckets: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(), sum_bits: AtomicU64::new(0) }
+    }
+
+    pub fn observe(&self, value: f64) {
+        self.buckets[self.bounds.partition_point(|bound| *bound < value)].fetch_add(1, Relaxed);
+        self.add_to_sum(value);
+    }
+
+    /// Adds the values of a histogram with the same bounds.
+    pub fn merge(&self, other: &Self) {
+        for (total, bucket) in self.buckets.iter().zip(&other.buckets) {
+            total.fetch_add(bucket.load(Relaxed), Relaxed);
+        }
+        self.add_to_sum(other.sum());
+    }
+
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
+    }
+
+    /// The lines of its buckets, sum and count. `labels`: as for [`sample`].
+    pub fn write(&self, out: &mut String, name: &str, labels: &str) {
+        let comma = if labels.is_empty() { "" } else { "," };
+        let mut count = 0;
+        for (at, bucket) in self.buckets.iter().enumerate() {
+            count += bucket.load(Relaxed);
+            let _ = match self.bounds.get(at) {
+                Some(bound) => writeln!(out, "{name}_bucket{{{labels}{comma}le=\"{bound}\"}} {count}"),
+                None => writeln!(out, "{name}_bucket{{{labels}{comma}le=\"+Inf\"}} {count}"),
+            };
+        }
+        sample(out, &format!("{name}_sum"), labels, self.sum());
+        sample(out, &format!("{name}_count"), labels, count);
+    }
+
+    fn sum(&self) -> f64 {
+        f64::from_bits(self.sum_bits.load(Relaxed))
+    }
+
+    fn add_to_sum(&self, value: f64) {
+        let _ = self.sum_bits.fetch_update(Relaxed, Relaxed, |bits| Some((f64::from_bits(bits) + value).to_bits()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bucket_includes_its_bound_and_all_lower_buckets() {
+        const BOUNDS: [f64; 2] = doubling(0.5);
+        let (histogram, mut text) = (Histogram::new(&BOUNDS), String::new());
+        [-1.0, 0.5, 0.75, 8.0].into_iter().for_each(|value| histogram.observe(value));
+        histogram.write(&mut text, "t", "");
+        let buckets = "t_bucket{le=\"0.5\"} 2\nt_bucket{le=\"1\"} 3\nt_bucket{le=\"+Inf\"} 4\n";
+        assert_eq!(text, format!("{buckets}t_sum 8.25\nt_count 4\n"));
+    }
+}

@@ -1,0 +1,26 @@
+//! Counters and histograms in Prometheus' text format, version 0.0.4.
+//!
+//! Knows: buckets, labels, and the figures of this process. Does not know: what is measured, or who serves the text.
+//! Recording takes two atomic operations, and allocates only for the first use of a label value. Start reading at
+//! [`Histogram`].
+
+mod family;
+mod histogram;
+mod process;
+
+use std::fmt::{Display, Write as _};
+
+pub use family::Family;
+pub use histogram::{Histogram, doubling};
+pub use process::process;
+
+/// The HELP and TYPE lines of a metric.
+pub fn head(out: &mut String, name: &str, kind: &str, help: &str) {
+    let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}"); // writing to a String cannot fail
+}
+
+/// One value. `labels`: `name="value"` pairs with commas between them, already escaped; may be empty.
+pub fn sample(out: &mut String, name: &str, labels: &str, value: impl Display) {
+    let _ =
+        if labels.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{labels}}} {value}") };
+}

@@ -1,0 +1,42 @@
+//! The metrics that the core keeps for the whole process, in Prometheus' text format.
+
+use pyo3::prelude::*;
+
+fn text(write: fn(&mut String)) -> String {
+    let mut out = String::new();
+    write(&mut out);
+    out
+}
+
+/// CPU time, memory and start time.
+#[pyfunction]
+fn process_metrics() -> String {
+    text(knarr_metrics::process)
+}
+
+/// The requests of all clients.
+#[pyfunction]
+fn client_metrics() -> String {
+    text(knarr_client::write_metrics)
+}
+
+/// The syncs of the logs of all stores.
+#[pyfunction]
+fn fsync_metrics() -> String {
+    text(knarr_io::write_fsync_metrics)
+}
+
+/// When the first certificate in a PEM text expires, in seconds since 1970; None if it is damaged.
+#[pyfunction]
+fn certificate_expiry(pem: &[u8]) -> Option<i64> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
+    Some(block.parse_x509().ok()?.validity().not_after.timestamp())
+}
+
+pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add("STORE_QUOTA_BYTES", knarr_base::limits::SPACE_BYTES_MAX)?;
+    module.add_function(wrap_pyfunction!(process_metrics, module)?)?;
+    module.add_function(wrap_pyfunction!(certificate_expiry, module)?)?;
+    module.add_function(wrap_pyfunction!(client_metrics, module)?)?;
+    module.add_function(wrap_pyfunction!(fsync_metrics, module)?)
+}

@@ -1,0 +1,21 @@
+#!/bin/sh
+# Checks deploy/monitoring: each alert rule with promtool, and then a real Prometheus on three masters.
+# usage: sh tests/monitoring.sh
+# Needs root and Debian, whose Prometheus it downloads. It takes about five minutes.
+set -eu
+cd "$(dirname "$0")/.."
+. deploy/lib.sh
+
+case ${1:-} in -h | --help) show_help tests/monitoring.sh ;; esac
+[ "$(id -u)" = 0 ] || fail "containers need root" "run as root"
+build_packages
+node_packages
+build
+
+prometheus=$(sh tests/program.sh prometheus)
+KUBECTL=${KUBECTL:-$(sh tests/program.sh kubectl)}
+export KUBECTL PYTHONPATH="$PWD"
+
+.venv/bin/python -m tests.monitoring.rules "$(sh tests/program.sh promtool)"
+# The hosts' network has no way out, and leaves the machine's own alone.
+exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh .venv/bin/python -m tests.monitoring.run "$prometheus"
