@@ -3,6 +3,7 @@ the access of a removed master. Method: hollow hosts on loopback addresses. Star
 
 from __future__ import annotations
 
+import base64
 import itertools
 import json
 import os
@@ -15,9 +16,12 @@ from pathlib import Path
 import pytest
 import raft_port
 from clusters import KNARR, Cluster, eventually, free_port, logs
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
 from etcds import etcd
 from key_rotation import NODE_PORT, Caller, await_end, copied, join, knarr, stage, succeeds, token_of
 from knarr.cluster import rotation_state
+from knarr.kits.certificates import PEM, make_key, pem_of_key
 
 SECRET = {
     "metadata": {"name": "permanent", "annotations": {"kubernetes.io/service-account.name": "default"}},
@@ -66,12 +70,27 @@ def permanent_token(master: Cluster) -> str:
     return eventually(lambda: token_of(master.http("GET", "/api/v1/namespaces/default/secrets/permanent")[1]))
 
 
+def caller_by_request(master: Cluster, directory: Path) -> Caller:
+    """A user with a certificate from a CertificateSigningRequest."""
+    key, path = make_key(), "/apis/certificates.k8s.io/v1/certificatesigningrequests"
+    request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name.from_rfc4514_string("CN=user"))
+    encoded = base64.b64encode(request.sign(key, hashes.SHA256()).public_bytes(PEM)).decode()
+    spec = {"request": encoded, "signerName": "kubernetes.io/kube-apiserver-client", "usages": ["client auth"]}
+    assert master.http("POST", path, {"metadata": {"name": "user"}, "spec": spec})[0] == 201
+    master.ok("certificate", "approve", "user")
+    issued = eventually(lambda: master.http("GET", f"{path}/user")[1]["status"].get("certificate"))
+    (directory / "user.pem").write_bytes(base64.b64decode(issued) + pem_of_key(key))
+    caller = Caller.of(master)
+    caller.context.load_cert_chain(directory / "user.pem")
+    return caller
+
+
 def is_at(host: Cluster, name: str) -> bool:
     state = rotation_state.own(host.data_dir / "pki")
     return state is not None and state.stage == name
 
 
-def test_a_rotation_survives_crashes_in_every_stage(hosts: list[Cluster]) -> None:
+def test_a_rotation_survives_crashes_in_every_stage(hosts: list[Cluster], tmp_path: Path) -> None:
     *masters, node, late = hosts
     first = masters[0]
     old = [Caller.of(first, "admin"), Caller.of(node, "proxy"), Caller.of(first, token=permanent_token(first))]
@@ -88,13 +107,16 @@ def test_a_rotation_survives_crashes_in_every_stage(hosts: list[Cluster]) -> Non
         for each in (host, node):
             start(each)
         eventually(lambda name=name: stage(first) == (name, []))
+        if name == "trusted":  # the next command writes it again
+            first.ok("delete", "secret", "knarr-keys", "-n", "kube-system")
         if name == "signing":
+            user = caller_by_request(first, tmp_path)
             join(masters[1], late, "--master")
             masters.append(late)
         assert {each.code(master) for each in old for master in masters} == {401 if name == "retired" else 200}
     succeeds(first, *RETIRE)
     for master in masters:
-        assert Caller(old[2].context, permanent_token(first)).code(master) == 200
+        assert Caller(old[2].context, permanent_token(first)).code(master) == user.code(master) == 200
         assert master.http("GET", "/api/v1/nodes/n4/proxy/pods")[0] == 200
         master.ok("create", "configmap", master.node)
     for host in hosts:

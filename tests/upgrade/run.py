@@ -272,6 +272,13 @@ def upgrade(machines: list[Machine], old: Path, images: Path, directory: Path) -
     for pod in first.api("GET", PODS)["items"]:  # the masters reach every agent
         first.api("GET", f"{PODS}/{pod['metadata']['name']}/log")
     check_identities(masters, stale, kubelet_client)
+
+    step("replacing the keys that the old release made")
+    first.knarr("keys", "rotate")
+    assert first.request("GET", "/api", certificate=stale[0])[0] == 200
+    first.knarr("keys", "retire", "--grace", "0s")
+    assert [master.request("GET", "/api", certificate=stale[0])[0] for master in masters] == [401, 401, 401]
+    assert [page(each) for each in workers] == pages and ready_pods(first) == pods
     step(
         f"passed: {len(writers.acknowledged)} acknowledged writes are on all masters, {len(pods)} pods never restarted;"
         f" the longest pause between writes was {writers.longest_pause():.1f} s"

@@ -20,7 +20,10 @@ T = TypeVar("T")
 SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
 REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
-JOIN_AGAIN = "run a new command of `knarr token create --print-join-command` here; on a master, `knarr reset` first"
+JOIN_AGAIN = (
+    "delete its data with `knarr reset`; a node can instead join again with the command that"
+    " `knarr token create --print-join-command` prints"
+)
 
 
 def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:

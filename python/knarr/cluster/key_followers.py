@@ -165,8 +165,8 @@ class ServerFollower:
         from knarr.apiserver.bootstrap.objects import publish_client_ca
         from knarr.cluster.keyring import without_retired
 
-        bundles = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
-        publish_client_ca(self._server.local, *bundles, prune=lambda bundle: without_retired(bundle, state))
+        ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
+        publish_client_ca(self._server.local, ca, front_proxy, lambda bundle: without_retired(bundle, state))
 
 
 async def follow_on_node(config: Config, companion: Companion) -> None:

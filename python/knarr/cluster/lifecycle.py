@@ -431,7 +431,7 @@ def delete_data(config: Config) -> None:
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    from knarr.cluster import security_status
+    from knarr.cluster import rotation_state, security_status
     from knarr.cluster.health import REJECTED, failing_tasks, get, node_conditions, probe, why_not_ready
     from knarr.cluster.renewal import listed
 
@@ -462,6 +462,7 @@ def status(config: Config) -> dict[str, Any]:
         **({"rejected": True} if why == REJECTED else {}),
         "roles": roles,
         "certificates": {each.name: f"{each.expires:%Y-%m-%dT%H:%M:%SZ}" for each in listed(config)},
+        **({"keyRotation": rotation.stage} if (rotation := rotation_state.own(config.paths.pki)) else {}),
         "members": members.get("members", []),
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},

@@ -28,6 +28,8 @@ def await_ready(
     another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
     """
 
+    checked_at = time.monotonic()
+
     def processes() -> list[Process | None]:
         return [supervisor, containerd_of(config), *(role_of(config, role) for role in config.processes)]
 
@@ -48,7 +50,7 @@ def await_ready(
             return cause
         return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
 
-    starting, checked_at = partial(_why_starting, config), time.monotonic()
+    starting = partial(_why_starting, config)
     if config.master:
         wait("the API server", lambda: starting("server") or why_unavailable(config, "/readyz"))
         say(f"API server is ready on {config.server_url}")

@@ -123,8 +123,8 @@ def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> lis
     """The hosts that have not reported a serial, masters first."""
     found = [Laggard("master", name, "has no Node") for name in masters - {node["metadata"]["name"] for node in nodes}]
     for node in nodes:
-        name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION)
-        if reported == str(serial):
+        name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION, "")
+        if reported.isdecimal() and int(reported) >= serial:  # after a restore, it may be ahead
             continue
         conditions = {each["type"]: each for each in node.get("status", {}).get("conditions") or ()}
         reason = "has not followed" if reported else "has not followed (is it down, or does it run an older version?)"

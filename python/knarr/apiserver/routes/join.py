@@ -67,10 +67,10 @@ def join(server: ApiServer, request: Request) -> Response:
     refuse_unreachable(address)
     told: Object = {"settings": dict(server.settings), "masters": masters(server)}
     if member is None:
-        keys = requested_keys(server, name, address, asked)
+        public_keys = requested_keys(server, name, address, asked)
         claim(server, name, address, may_replace=False)
         joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
-        told["certificates"] = signed(server, name, address, keys, joined)
+        told["certificates"] = signed(server, name, address, public_keys, joined)
         told["authorities"] = (pki_dir(server) / "ca.crt").read_text()
         return answer(request, told)
     refuse_taken(server, name, address)

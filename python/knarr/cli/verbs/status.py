@@ -10,6 +10,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle, security_status
 from knarr.cluster.config import load
+from knarr.cluster.rotation_state import RETIRED
 
 
 @click.command()
@@ -42,9 +43,15 @@ def text(found: dict[str, Any]) -> str:
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in next_to_end(found)),
+        *key_rotation(found.get("keyRotation", RETIRED)),
         f"data        {found['dataDir']}",
     ]
     return "\n".join(lines)
+
+
+def key_rotation(stage: str) -> list[str]:
+    """A reminder while the old keys are still valid."""
+    return [] if stage == RETIRED else [f"keys        rotation at the stage {stage}: see `knarr keys status`"]
 
 
 def next_to_end(found: dict[str, Any]) -> list[tuple[str, str]]:
