@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from knarr import _core
 from knarr.kits.process_metrics import build_info
-from knarr.kits.prometheus import Family, Sample, gauge, text
+from knarr.kits.prometheus import Family, Sample, Type, gauge, text
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
 
-_TOTALS: Final = (
+_TOTALS: Final[tuple[tuple[str, str, Type, str], ...]] = (
     ("proposals", "knarr_store_proposals_total", "counter", "Commands proposed since start."),
     ("entries", "knarr_store_entries_total", "counter", "Log entries that hold these commands."),
     ("syncs", "knarr_store_syncs_total", "counter", "Syncs of the log."),

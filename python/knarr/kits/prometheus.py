@@ -15,6 +15,7 @@ SERIES_MAX: Final = 256
 """Of one metric. Beyond this, values are recorded in one series with empty labels."""
 
 Labels = Mapping[str, str]
+Type = Literal["counter", "gauge", "histogram"]
 
 
 class Sample(NamedTuple):
@@ -28,7 +29,7 @@ class Sample(NamedTuple):
 
 class Family(NamedTuple):
     name: str
-    type: Literal["counter", "gauge", "histogram"]
+    type: Type
     help: str
     samples: Sequence[Sample]
 

@@ -16,7 +16,7 @@ from typing import Final
 
 from knarr.kits.paths import short_socket_path
 from knarr.kits.process_metrics import client_metrics, process_metrics
-from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, exponential, text
+from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, Type, exponential, text
 
 _log = logging.getLogger(__name__)
 
@@ -28,7 +28,7 @@ _HELP: Final = {
     "writes": "Writes of plans.",
     "seconds": "Time spent in reconcile.",
 }
-_QUEUES: Final = (
+_QUEUES: Final[tuple[tuple[str, str, Type, str], ...]] = (
     ("adds", "workqueue_adds_total", "counter", "Keys added to a controller's queue."),
     ("retries", "workqueue_retries_total", "counter", "Keys added again after a failure."),
     ("depth", "workqueue_depth", "gauge", "Keys that wait in a controller's queue."),
