@@ -20,6 +20,7 @@ PARTS = {
     "node": "bench.node:measure",
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",
+    "audit": "bench.audit:measure",
     "etcd": "bench.etcds:measure",
     "masters": "bench.masters:measure",
     "embedded": "bench.embedded:measure",

@@ -286,9 +286,27 @@ class ColdRequest:
     def body(self) -> bytes: ...
 
 @final
+class AuditQueue:
+    """The audit events that wait for one backend, as lines of JSON. An event that does not fit is lost, and counted."""
+
+    def __new__(cls, name: str, bytes_max: int) -> AuditQueue: ...
+    def take(self, linger_seconds: float) -> bytes | None:
+        """Wait for an event, and then at most this long for more. None: the queue is closed and empty."""
+    def lose(self, events: int) -> None:
+        """Count events that were taken, and could not be delivered."""
+    def close(self) -> None:
+        """Accept no more events."""
+    def counts(self) -> tuple[int, int, int]:
+        """All events so far, the lost ones, and the bytes that wait."""
+
+def start_audit(gateway: Gateway, machinery: Machinery, policy: bytes, queues: Sequence[AuditQueue]) -> None:
+    """Audit the requests to both from now on. policy: a valid Policy as JSON. Raises ValueError if that has been done
+    before."""
+
+@final
 class Gateway:
     """Authentication, authorization, flow control and routes in front of a Machinery. Keys and certificates are PEM
-    bytes. Raises ValueError if they are unusable, and OSError if an audit log or thread cannot be opened."""
+    bytes. Raises ValueError if they are unusable, and OSError if a thread cannot be started."""
 
     def __new__(
         cls,
@@ -302,7 +320,6 @@ class Gateway:
         issuer: str = ...,
         audiences: Sequence[str] | None = None,
         token_keys: Sequence[bytes] = ...,
-        audit_log: str | PathLike[str] | None = None,
         anonymous: Sequence[str] | None = None,
     ) -> Gateway: ...
     def add_route(
@@ -663,7 +680,8 @@ class Transport:
         timeout: float = 60.0,
         form: str = "bytes",
     ) -> Any:
-        """body: bytes, or a value to encode as JSON. form: bytes, object, or written: (name, uid, revision)."""
+        """body: bytes, or a value to encode as JSON. form: bytes, success (bytes, but a redirect is an error), object,
+        or written: (name, uid, revision)."""
 
     def execute(self, on: _On, steps: list[tuple[int, str, str, Any, str, str, str]]) -> Any:
         """Send a plan's requests: group, method, path, body, content type, which error counts as success (`missing`,

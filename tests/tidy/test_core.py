@@ -28,6 +28,8 @@ IMPORTERS = {
     "apiserver/metrics.py": "the metrics of the store",
     "apiserver/server.py": "the composition of the server",
     "client/encryption_file.py": "the ids of keys",
+    "apiserver/audit": "the queues of audit events",
+    "client/audit_files.py": "the transport to the audit webhook",
     "client/follow.py": "views that the transport feeds",
     "client/http.py": "the client's transport",
     "client/looping.py": "how an event loop hears of the transport",

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Any
 from knarr import _core
 from knarr._released import earlier_order
 from knarr.admission import all_plugins
-from knarr.apiserver import routes
+from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
+from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
@@ -32,6 +33,7 @@ from knarr.kits.log_settings import LogSettings
 from knarr.kits.pem import blocks
 
 if TYPE_CHECKING:
+    from knarr.apiserver.audit.backend import Backend
     from knarr.apiserver.streams import Streams
     from knarr.declare import Kind
 
@@ -78,6 +80,7 @@ class Options:
     security_fingerprints: Mapping[str, str] = field(default_factory=dict)
     encryption_file: str | None = None
     encrypt_new: bool = False
+    audit: AuditOptions | None = None
 
 
 class ApiServer:
@@ -134,6 +137,7 @@ class ApiServer:
         self.security: Mapping[str, Any] = {}
         self.security_fingerprints: Mapping[str, str] = {}
         self.host_metrics: Callable[[], str] = str  # further text for /metrics
+        self.audit_backends: list[Backend] = []
         self.set_documents(authn["ca"])
 
     @classmethod
@@ -188,6 +192,8 @@ class ApiServer:
         A single master leads from the start, and listens once everything exists. One of several listens before anybody
         leads, because they need each other to start. Until then, /readyz reports that it cannot serve.
         """
+        if options.audit is not None:
+            self.audit_backends = audit.start(self, options.audit)
         self.leading = Leading(self, options)
         self.leading.look(0)
         self.definitions.look()
@@ -244,6 +250,8 @@ class ApiServer:
         if self.encryption is not None:
             self.encryption.stop()
         self.store.close()
+        for backend in self.audit_backends:
+            backend.stop()
 
     def advance(self, seconds: float) -> None:
         """Advance the clock of everything in this process, and do what is due by then. For tests."""

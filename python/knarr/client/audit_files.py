@@ -10,11 +10,15 @@ import binascii
 import json
 import os
 import re
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from knarr.client import kube_file
 from knarr.client.kube_file import KubeFile, KubeFileError, OneOf, Required, Steps, Unsupported
+from knarr.client.kubeconfig_file import ConfigError
+
+if TYPE_CHECKING:
+    from knarr._core import Transport
 
 _STAGES: Final = [OneOf("RequestReceived", "ResponseStarted", "ResponseComplete", "Panic")]
 _RULE: Final = {
@@ -99,6 +103,8 @@ def read_webhook(path: str) -> str:
         raise file.error(user_at, "needs both client-certificate and client-key, or neither")
     if authority and cluster.get("insecure-skip-tls-verify"):
         raise file.error((*cluster_at, "insecure-skip-tls-verify"), "cannot be combined with a certificate authority")
+    if user.get("username") and (user.get("token") or user.get("tokenFile")):
+        raise file.error((*user_at, "username"), "cannot be combined with a token")
     if name := user.pop("tokenFile", ""):
         user["token"] = _referred(file, name, (*user_at, "tokenFile")).decode(errors="replace").strip()
     if not re.fullmatch(r"[ -~]*", user.get("token", "")):
@@ -111,7 +117,34 @@ def read_webhook(path: str) -> str:
         "clusters": [{"name": "webhook", "cluster": cluster}],
         "users": [{"name": "webhook", "user": user}],
     }
-    return json.dumps(flat, indent=1, sort_keys=True)
+    text = json.dumps(flat, indent=1, sort_keys=True)
+    try:
+        webhook_client(text)
+    except ConfigError as error:
+        raise file.error(at, f"its cluster or user cannot be used: {error}") from None
+    return text
+
+
+def webhook_client(kubeconfig: str) -> tuple[Transport, str]:
+    """A client that has not connected yet, and the URL. kubeconfig: from `read_webhook`. Raises ConfigError."""
+    from knarr.client.http import transport
+    from knarr.client.kubeconfig import Connection
+
+    document = json.loads(kubeconfig)
+    cluster, user = document["clusters"][0]["cluster"], document["users"][0]["user"]
+    url = urlsplit(cluster["server"])
+    connection = Connection(
+        (f"{url.scheme}://{url.netloc}",),
+        ca=base64.b64decode(cluster.get("certificate-authority-data", "")),
+        certificate=base64.b64decode(user.get("client-certificate-data", "")),
+        key=base64.b64decode(user.get("client-key-data", "")),
+        token=user.get("token", ""),
+        basic=f"{user['username']}:{user.get('password', '')}" if user.get("username") else "",
+        server_name=cluster.get("tls-server-name", ""),
+        insecure=cluster.get("insecure-skip-tls-verify", False),
+        proxy=cluster.get("proxy-url", ""),
+    )
+    return transport(connection, "knarr-audit"), cluster["server"]
 
 
 def _entry(file: KubeFile, kind: str, name: str, named_at: Steps) -> tuple[dict[str, Any], Steps]:

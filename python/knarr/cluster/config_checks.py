@@ -7,7 +7,7 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from knarr.cluster import log_config, node_settings, registration, security, settings, stores
+from knarr.cluster import audit, log_config, node_settings, registration, security, settings, stores
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -59,6 +59,7 @@ def checked(config: Config) -> Config:
     check_node(config)
     stores.check(config)
     security.check(config)
+    audit.check(config)
     config = dataclasses.replace(
         checked_ranges(log_config.checked(config), address),
         cluster_domain=checked_domain(config.cluster_domain),

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
-from knarr.cluster import encryption, lifecycle, log_config, raft_ca, rotation_state, security, startup
+from knarr.cluster import audit, encryption, lifecycle, log_config, raft_ca, rotation_state, security, startup
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import REJECTED, no_response, send, why_unavailable
@@ -93,6 +93,7 @@ def join(
             settings |= inherit_security(config, cluster["security"])
         config = security.with_files_read(settle(directory, {**dataclasses.asdict(config), **settings}), say)
         log_config.check_files(config, None)
+        audit.check_log_path(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
         lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
         files = (ask_master if master else ask_node)(config, url, authority, token, given, say)

@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import notify, stores, systemd
+from knarr.cluster import audit, notify, stores, systemd
 from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, load, remembered, write_private
 from knarr.cluster.paths import Paths
@@ -466,6 +466,7 @@ def status(config: Config) -> dict[str, Any]:
         "members": members.get("members", []),
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
+        "audit": audit.backends(config),
         "security": security_status.compare(config, members.get("members", [])),
     }
 
@@ -502,7 +503,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal(
             f"{', '.join(lost)} does not respond", "start it, or remove it with `knarr member remove` if it is lost"
         )
-    return security_status.problem(found["security"])
+    return security_status.problem(found["security"]) or audit.problem(found["audit"])
 
 
 def described(process: Process | None, restarts: int) -> dict[str, Any]:

@@ -11,10 +11,11 @@ from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.cluster import security
 from knarr.cluster.config import Config
-from knarr.cluster.health import SECONDS_MAX, send
+from knarr.cluster.health import send
 from knarr.cluster.refusal import Refusal
 
 PATH: Final = "/knarr/v1/security"
+SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status for long
 
 
 def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -22,7 +23,7 @@ def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]
     if len(members) < 2:
         return {"differences": {}, "notCompared": []}
     with ThreadPoolExecutor(len(members)) as pool:
-        responses = pool.map(lambda member: _fingerprints(config, member["address"]), members)
+        responses = pool.map(lambda member: _fingerprints(config, member), members)
         found = dict(zip((member["name"] for member in members), responses, strict=True))
     ours = security.fingerprints(security.shared(config))
     keys = {name: security.differing_keys(ours, theirs) for name, theirs in found.items() if theirs is not None}
@@ -33,7 +34,9 @@ def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]
 
 
 def lines(compared: dict[str, Any]) -> list[str]:
-    return [f"security    {name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items()]
+    differing = (f"{name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items())
+    silent = (f"{name} could not be compared" for name in compared["notCompared"])
+    return [f"security    {text}" for text in (*differing, *silent)]
 
 
 def problem(compared: dict[str, Any]) -> Refusal | None:
@@ -45,8 +48,10 @@ def problem(compared: dict[str, Any]) -> Refusal | None:
     return None
 
 
-def _fingerprints(config: Config, member_address: str) -> dict[str, str] | None:
-    host, _, port = member_address.rpartition(":")
+def _fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
+    if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
+        return None
+    host, _, port = member["address"].rpartition(":")
     try:
         credentials = [(config.paths.pki / name).read_bytes() for name in ("ca.crt", "admin.crt", "admin.key")]
         connection = Connection((f"https://{host}:{int(port) - 1}",), credentials[0], credentials[1], credentials[2])

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.cluster import address, config_file, log_config, masters, security, settings
+from knarr.cluster import address, audit, config_file, log_config, masters, security, settings
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle
 from knarr.cluster.config_checks import checked
 from knarr.cluster.config_file import ConfigFile
@@ -94,9 +94,11 @@ def configure(request: Requested, say: Say) -> Config:
                     hint = "add `server` and run `knarr join`, or remove it: a new cluster creates its own"
                     raise Refusal(f"{flag_of(name)} is only for joining a cluster", hint)
             log_config.check_files(config, None)
+            audit.check_log_path(config, None)
             return config
         before = load(request.data_dir)
         log_config.check_files(config, before)
+        audit.check_log_path(config, before)
         if not config.master and config.node_name != before.node_name:
             message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
             raise Refusal(message, "run `knarr leave`, then join again")

@@ -20,8 +20,15 @@ impl Configured {
     /// What applies after changes. `all` returns the objects of a resource, sorted by name.
     pub fn renewed(&self, all: impl Fn(&str) -> Vec<Arc<Value>>) -> Self {
         let webhooks = |plural: &str| {
-            let of = |one: &Arc<Value>| one.get("webhooks").and_then(Value::as_list).unwrap_or_default().to_vec();
-            all(plural).iter().flat_map(of).map(|webhook| Webhook::new(&webhook)).collect()
+            let mut found = Vec::new();
+            for configuration in all(plural) {
+                for given in configuration.get("webhooks").and_then(Value::as_list).unwrap_or_default() {
+                    let mut webhook = Webhook::new(given);
+                    webhook.configuration = configuration.str_at(&["metadata", "name"]).to_owned();
+                    found.push(webhook);
+                }
+            }
+            found
         };
         let (policies, bindings) = (all("validatingadmissionpolicies"), all("validatingadmissionpolicybindings"));
         Self {

@@ -48,6 +48,8 @@ impl Target {
 #[derive(Debug)]
 pub struct Webhook {
     pub name: String,
+    /// The name of the object that contains it.
+    pub configuration: String,
     pub target: Arc<Target>,
     pub timeout: Duration,
     /// `failurePolicy: Ignore`: a request goes on if the webhook cannot be asked.
@@ -97,6 +99,7 @@ impl Webhook {
         });
         Self {
             name: of.str_at(&["name"]).to_owned(),
+            configuration: String::new(),
             target: Arc::new(Target::new(of.get("clientConfig").unwrap_or(&Value::Null))),
             timeout: Duration::from_secs(of.get("timeoutSeconds").and_then(Value::as_i64).unwrap_or(10).max(1) as u64),
             optional: of.str_at(&["failurePolicy"]) == "Ignore",
@@ -199,6 +202,14 @@ impl Webhook {
         let patch = json::from_slice(&bytes).map_err(|error| Refused::Internal(error.to_string()))?;
         admitted.patch = Some(patch).filter(|patch| !patch.is_empty());
         Ok(admitted)
+    }
+
+    /// The audit annotations in an AdmissionReview that was understood. Those with an invalid key are left out.
+    pub fn annotations(&self, answer: &[u8]) -> Vec<(String, String)> {
+        let review = json::from_slice(answer).unwrap_or_default();
+        let given = review.path(&["response", "auditAnnotations"]).and_then(Value::as_map).into_iter().flatten();
+        let named = given.filter_map(|(key, value)| Some((format!("{}/{key}", self.name), value.as_str()?.to_owned())));
+        named.filter(|(key, _)| knarr_value::formats::qualified_name(key).is_empty()).collect()
     }
 
     /// The webhook could not be asked, or not understood.

@@ -1,7 +1,7 @@
 //! Decides whether a request is allowed: always for `system:masters`, then by the node authorizer, then by RBAC.
 
 use std::hash::{BuildHasher, Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -54,6 +54,8 @@ impl std::error::Error for EscalationError {}
 struct Class {
     cluster: Grants,
     namespaces: HashMap<String, Grants, FixedState>,
+    /// What each binding grants. That is compiled only to explain a decision.
+    bindings: Vec<(Key, OnceLock<Box<Grants>>)>,
 }
 
 impl Class {
@@ -64,7 +66,8 @@ impl Class {
                 scopes.entry(binding.0.as_str()).or_default().push(rules);
             }
         }
-        let mut class = Self::default();
+        let bindings = bindings.iter().map(|binding| (binding.clone(), OnceLock::new())).collect();
+        let mut class = Self { bindings, ..Self::default() };
         for (namespace, mut rules) in scopes {
             // Many bindings may name one role.
             rules.sort_unstable_by_key(|role| role.as_ptr());
@@ -141,34 +144,42 @@ impl Authorizer {
         if user.groups.iter().any(|group| group == MASTERS) {
             return Decision::Allowed;
         }
-        let mut reason = String::new();
-        if let Some(node) = node::node_of(user) {
-            let rules = || self.node_rules.allow(attributes);
-            match node::authorize(&self.graph, &*self.objects, node, attributes, rules) {
-                Ok(()) => return Decision::Allowed,
-                Err(why) => reason = why,
-            }
-        }
+        let reason = match self.authorize_node(user, attributes) {
+            Some(Ok(())) => return Decision::Allowed,
+            Some(Err(why)) => why,
+            None => String::new(),
+        };
         if self.class_of(user).allow(attributes) { Decision::Allowed } else { Decision::Denied(reason) }
     }
 
-    /// The binding that allows what [`Authorizer::authorize`] has allowed, for access reviews; None if it was not
-    /// allowed by RBAC.
+    /// The binding that allows what [`Authorizer::authorize`] has allowed, for access reviews and audit events; None if
+    /// it was not allowed by RBAC.
     pub fn explain(&self, user: &User, attributes: &Attributes<'_>) -> Option<String> {
         if user.groups.iter().any(|group| group == MASTERS) {
+            return None;
+        }
+        if self.authorize_node(user, attributes).is_some_and(|decided| decided.is_ok()) {
             return None;
         }
         let here = match attributes.target {
             Target::Resource { namespace, .. } => namespace,
             Target::Path(_) => "",
         };
+        let class = self.class_of(user);
         let state = self.state.read();
-        let bindings = state.index.bindings_of(user);
-        let mut bindings = bindings.iter().filter(|binding| binding.0.is_empty() || binding.0 == here);
-        let allowing = bindings.find(|binding| {
-            state.index.rules_of(binding).is_some_and(|rules| Grants::compile(rules.iter()).allow(attributes))
+        let mut bindings = class.bindings.iter().filter(|(binding, _)| binding.0.is_empty() || binding.0 == here);
+        let (allowing, _) = bindings.find(|(binding, grants)| {
+            let compile =
+                || Box::new(Grants::compile(state.index.rules_of(binding).iter().flat_map(|rules| rules.iter())));
+            grants.get_or_init(compile).allow(attributes)
         })?;
-        Some(format!("RBAC: allowed by {}", state.index.describe(allowing, user)?))
+        state.index.reason(allowing, user).map(str::to_owned)
+    }
+
+    /// None if the user is no node. Errors: the reason.
+    fn authorize_node(&self, user: &User, attributes: &Attributes<'_>) -> Option<Result<(), String>> {
+        let rules = || self.node_rules.allow(attributes);
+        Some(node::authorize(&self.graph, &*self.objects, node::node_of(user)?, attributes, rules))
     }
 
     /// All RBAC rules for `user` in `namespace` (empty: cluster scope only), for SelfSubjectRulesReview.

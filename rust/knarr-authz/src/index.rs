@@ -1,7 +1,7 @@
 //! The current roles and bindings, and an index of the bindings for each user.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
@@ -57,6 +57,8 @@ pub(crate) type Key = (String, String);
 pub(crate) struct Binding {
     subjects: Vec<String>,
     pub(crate) role: RoleRef,
+    /// For each subject, once it was needed: every audited request asks for one.
+    reasons: OnceLock<Box<[OnceLock<String>]>>,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +87,22 @@ fn subjects(binding: &Value, namespace: &str) -> Vec<String> {
         }
     };
     listed.iter().filter_map(word).collect()
+}
+
+/// subject: one of [`subjects`].
+fn reason((namespace, name): &Key, role: &RoleRef, subject: &str) -> String {
+    let kind = if role.cluster { "ClusterRole" } else { "Role" };
+    let binding = match namespace.is_empty() {
+        true => format!("ClusterRoleBinding {name:?}"),
+        false => format!("RoleBinding {:?}", format!("{name}/{namespace}")),
+    };
+    let account = subject.strip_prefix("u:system:serviceaccount:").and_then(|rest| rest.split_once(':'));
+    let subject = match (account, subject.split_at(2)) {
+        (Some((namespace, name)), _) => format!("ServiceAccount {:?}", format!("{name}/{namespace}")),
+        (None, ("g:", group)) => format!("Group {group:?}"),
+        (None, (_, user)) => format!("User {user:?}"),
+    };
+    format!("RBAC: allowed by {binding} of {kind} {:?} to {subject}", role.name)
 }
 
 impl Index {
@@ -118,7 +136,10 @@ impl Index {
                     for subject in &subjects {
                         self.by_subject.entry(subject.clone()).or_default().insert(key.clone());
                     }
-                    self.bindings.insert(key, Binding { subjects, role: RoleRef::from_binding(binding) });
+                    self.bindings.insert(
+                        key,
+                        Binding { subjects, role: RoleRef::from_binding(binding), reasons: OnceLock::new() },
+                    );
                 }
             }
         }
@@ -134,32 +155,16 @@ impl Index {
     }
 
     /// A binding, its role and the subject that matches this user, in RBAC's words.
-    pub(crate) fn describe(&self, key: &Key, user: &User) -> Option<String> {
+    pub(crate) fn reason(&self, key: &Key, user: &User) -> Option<&str> {
         let binding = self.bindings.get(key)?;
-        let (namespace, name) = key;
-        let role = &binding.role;
-        let kind = if role.cluster { "ClusterRole" } else { "Role" };
-        let binding_text = match namespace.is_empty() {
-            true => format!("ClusterRoleBinding {name:?}"),
-            false => format!("RoleBinding {:?}", format!("{name}/{namespace}")),
-        };
-        let is_user = |word: &&String| match word.split_once(':') {
-            Some(("u", name)) => name == user.name,
+        let is_user = |word: &String| match word.split_at_checked(2) {
+            Some(("u:", name)) => name == user.name,
             Some((_, group)) => user.groups.iter().any(|known| known == group),
             None => false,
         };
-        let word = binding.subjects.iter().find(is_user)?;
-        let subject = match word.split_once(':') {
-            Some(("g", group)) => format!("Group {group:?}"),
-            _ => {
-                let account = user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
-                match account {
-                    Some((namespace, name)) => format!("ServiceAccount {:?}", format!("{name}/{namespace}")),
-                    None => format!("User {:?}", user.name),
-                }
-            }
-        };
-        Some(format!("{binding_text} of {kind} {:?} to {subject}", role.name))
+        let at = binding.subjects.iter().position(is_user)?;
+        let reasons = binding.reasons.get_or_init(|| binding.subjects.iter().map(|_| OnceLock::new()).collect());
+        Some(reasons[at].get_or_init(|| reason(key, &binding.role, &binding.subjects[at])))
     }
 
     /// The rules of the role that a binding refers to; None when the role does not exist.

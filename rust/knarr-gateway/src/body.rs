@@ -87,6 +87,23 @@ impl ReplyBody {
         }
     }
 
+    /// Calls `read` with the whole body; with nothing for a stream.
+    pub(crate) fn with_chunks<T>(&self, read: impl FnOnce(&[Bytes]) -> T) -> T {
+        let of = |body: &Self| match body {
+            Self::One(bytes) => vec![bytes.clone()],
+            Self::Many(chunks) => chunks.iter().cloned().collect(),
+            _ => Vec::new(),
+        };
+        match self {
+            Self::One(bytes) => read(std::slice::from_ref(bytes)),
+            Self::Held(held) => {
+                let chunks = held.load.lock().as_ref().map(|load| of(&load.body));
+                read(&chunks.unwrap_or_default())
+            }
+            other => read(&of(other)),
+        }
+    }
+
     /// Holds the guard until a stream has ended. Other bodies drop it.
     pub(crate) fn keep(&mut self, guard: StreamGuard) {
         match self {
@@ -94,6 +111,7 @@ impl ReplyBody {
             Self::Watch(watch) => {
                 watch.guard.usage = watch.guard.usage.take().or(guard.usage);
                 watch.guard.busy = watch.guard.busy.take().or(guard.busy);
+                watch.guard.trail = watch.guard.trail.take().or(guard.trail);
             }
             Self::Held(held) => {
                 if let Some(load) = held.load.lock().as_mut() {

@@ -42,6 +42,7 @@ pub fn capacity() -> usize {
 pub struct StreamGuard {
     pub usage: Option<Usage>,
     pub busy: Option<Busy>,
+    pub trail: Option<Arc<crate::audit::Trail>>,
 }
 
 /// The order in which connections are closed.

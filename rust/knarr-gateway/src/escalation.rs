@@ -8,7 +8,7 @@ use std::sync::Arc;
 use knarr_admission::{Access, Verdict};
 use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
 use knarr_base::User;
-use knarr_machinery::{Guard, Request, Resource, Status};
+use knarr_machinery::{Guard, Received, Request, Resource, Status};
 use knarr_schema::rules::immutable::same_except;
 use knarr_value::Value;
 
@@ -61,7 +61,15 @@ impl Guard for EscalationGuard {
     }
 
     fn annotate(&self, annotations: Vec<(String, String)>) {
-        audit::annotate(annotations);
+        audit::with(|trail| annotations.into_iter().for_each(|(key, value)| trail.annotate(key, value)));
+    }
+
+    fn is_audited(&self) -> bool {
+        audit::with(|_| ()).is_some()
+    }
+
+    fn received(&self, body: Received<'_>) {
+        audit::with(|trail| trail.received(body));
     }
 
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {

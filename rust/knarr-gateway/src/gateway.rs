@@ -1,7 +1,6 @@
 //! [`Gateway`]: its parts and settings. `serve` shows how a request is handled.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -14,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::access;
 use crate::aggregator::Aggregator;
-use crate::audit::Audit;
+use crate::audit::{self, Audit};
 use crate::authn::token::{Signer, Tokens};
 use crate::body::WatchFigures;
 use crate::clients::Clients;
@@ -52,8 +51,6 @@ pub struct Config {
     pub body_bytes_max: usize,
     /// Time limit of a request that is not a watch, log or stream.
     pub request_timeout: Duration,
-    /// Where the audit log is written. None: no audit log.
-    pub audit_log: Option<PathBuf>,
 }
 
 /// Bytes of a body: 3 MiB, like kube-apiserver.
@@ -74,14 +71,12 @@ pub fn anonymous_paths() -> Vec<String> {
 /// The server could not be set up.
 #[derive(Debug)]
 pub enum SetupError {
-    Audit(PathBuf, std::io::Error),
     Store(StoreError),
 }
 
 impl std::fmt::Display for SetupError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Audit(path, error) => write!(f, "audit log {}: {error}", path.display()),
             Self::Store(error) => write!(f, "reading roles and pods: {error}"),
         }
     }
@@ -90,7 +85,6 @@ impl std::fmt::Display for SetupError {
 impl std::error::Error for SetupError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Self::Audit(_, error) => Some(error),
             Self::Store(error) => Some(error),
         }
     }
@@ -118,7 +112,7 @@ pub struct Gateway {
     /// Replaced when our certificate for kubelets is renewed.
     pub kubelets: ArcSwap<Kubelets>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) audit: Option<Audit>,
+    pub(crate) audit: OnceLock<Arc<Audit>>,
     pub(crate) anonymous_paths: Vec<String>,
     pub(crate) body_bytes_max: usize,
     pub(crate) request_timeout: Duration,
@@ -169,10 +163,6 @@ impl Gateway {
         keys.extend(config.older_keys);
         let tokens = Tokens::new(config.issuer, config.audiences, keys);
         tokens.revocations.follow(&**machinery.store()).map_err(SetupError::Store)?;
-        let audit = match config.audit_log {
-            Some(path) => Some(Audit::open(&path).map_err(|error| SetupError::Audit(path, error))?),
-            None => None,
-        };
         Ok(Arc::new(Self {
             clients: Clients::new(config.flow, authorizer.clone()),
             definitions,
@@ -192,7 +182,7 @@ impl Gateway {
             watches: Arc::default(),
             kubelets: ArcSwap::from_pointee(config.kubelets),
             clock,
-            audit,
+            audit: OnceLock::new(),
             anonymous_paths: config.anonymous_paths,
             body_bytes_max: config.body_bytes_max,
             request_timeout: config.request_timeout,
@@ -250,15 +240,6 @@ impl Gateway {
         let _ = writeln!(out, "knarr_unread_answer_bytes {}", self.unread.bytes());
         head(&mut out, "knarr_renewals_total", "counter", "Updates that changed a time only, as those of Leases.");
         let _ = writeln!(out, "knarr_renewals_total {}", self.machinery.renewals());
-        if let Some(audit) = &self.audit {
-            head(
-                &mut out,
-                "apiserver_audit_dropped_total",
-                "counter",
-                "Audit lines dropped because the queue was full.",
-            );
-            let _ = writeln!(out, "apiserver_audit_dropped_total {}", audit.dropped());
-        }
         out
     }
 }
@@ -276,7 +257,8 @@ impl Api for Gateway {
         let (mutating, long_running) = (verb.mutates(), verb == knarr_machinery::Verb::Watch);
         let asked = self.flow.ask(&user, &attributes, mutating, long_running);
         let machinery = self.machinery.clone();
-        Box::pin(async move {
+        let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, allowed.is_ok()));
+        Box::pin(audit::traced(trail, async move {
             if let Err(status) = allowed {
                 return refusal(&status);
             }
@@ -284,7 +266,7 @@ impl Api for Gateway {
                 Ok(_permit) => machinery.handle(request).await,
                 Err(status) => refusal(&status),
             }
-        })
+        }))
     }
 }
 

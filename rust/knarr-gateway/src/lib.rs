@@ -14,7 +14,7 @@
 mod access;
 mod account;
 pub mod aggregator;
-mod audit;
+pub mod audit;
 pub mod authn;
 mod body;
 mod clients;

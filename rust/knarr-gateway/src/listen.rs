@@ -195,7 +195,7 @@ async fn connection(
             if answer.status() == http::StatusCode::SWITCHING_PROTOCOLS {
                 peer.connection.upgraded();
             }
-            answer.body_mut().keep(StreamGuard { usage: None, busy: Some(busy) });
+            answer.body_mut().keep(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
             peer.company.other();
             Ok::<_, std::convert::Infallible>(answer)
         }

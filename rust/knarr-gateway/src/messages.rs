@@ -86,7 +86,7 @@ fn switched(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str
         Err(refused) => return *refused,
     };
     let body = reply.into_body();
-    tokio::spawn(async move {
+    crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::websocket(client).await {
             carry(socket, body, shape).await;
         }

@@ -54,7 +54,7 @@ impl Offload {
 
     pub async fn run<T: Send + 'static>(&self, user: &str, work: impl Future<Output = T> + Send + 'static) -> T {
         let wakeup = Arc::new(Wakeup(Notify::new()));
-        let mut work = Box::pin(audit::noting(work));
+        let mut work = Box::pin(audit::within(audit::current(), work));
         let cancel = Cancel::default();
         loop {
             let cancelled = cancel.0.clone();
@@ -65,10 +65,7 @@ impl Offload {
                 (polled.unwrap_or(Poll::Pending), work)
             });
             match step.await {
-                Ok((Poll::Ready((result, annotations)), _)) => {
-                    audit::annotate(annotations.into_iter().collect());
-                    return result;
-                }
+                Ok((Poll::Ready(result), _)) => return result,
                 Ok((Poll::Pending, unfinished)) => work = unfinished,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
                 // The runtime is shutting down, and drops this task too.

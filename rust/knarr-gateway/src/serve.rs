@@ -8,7 +8,6 @@
 //!     -> static document                         -> cold route (Python)          -> health, metrics      -> 404
 //! ```
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +23,7 @@ use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Stat
 
 use crate::account::{Account, in_turns};
 use crate::aggregator::proxy::Proxied;
-use crate::audit;
+use crate::audit::{self, Arrival, Trail, Verdict};
 use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
 use crate::body::{ReplyBody, WatchBody};
 use crate::clients::{self, Client, Usage};
@@ -88,42 +87,32 @@ impl Gateway {
             Some(given) if given.len() <= 64 => given.clone(),
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
-        let mut who = None;
-        let admitted = self.admit(&peer, &parts, &info).await;
+        let arrival = Arrival::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
+        let identified = self.decide(|| self.identify(&peer, &parts, &info)).await;
+        let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
+        let trail = arrival.identified(sender.as_deref());
         upgrade::forget_bearer(&mut parts.headers);
-        let (mut answer, annotations) = match admitted {
-            Err(refused) => (metrics::rejection(&refused), BTreeMap::new()),
+        if trail.is_some() && info.path.starts_with("/apis/") {
+            // An aggregated server records the request under the same id.
+            parts.headers.insert(&AUDIT_ID, audit_id.clone());
+        }
+        let mut answer = match self.admit(&peer, &parts, &info, identified, trail.as_deref()).await {
+            Err(refused) => metrics::rejection(&refused),
             Ok((user, client)) => {
-                who = Some(user.clone());
                 let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
-                let work = self.within_bounds(&call, body, upgrade);
-                match &self.audit {
-                    Some(_) => Box::pin(audit::noting(work)).await,
-                    None => (work.await, BTreeMap::new()),
-                }
+                audit::within(trail.clone(), pin!(self.within_bounds(&call, body, upgrade))).await
             }
         };
-        answer.headers_mut().insert(&AUDIT_ID, reply::passing(audit_id.clone()));
+        if let Some(trail) = trail {
+            self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
+        }
+        answer.headers_mut().insert(&AUDIT_ID, reply::passing(audit_id));
         answer.headers_mut().insert(DATE, reply::date(self.clock.wall()));
         if parts.method == Method::HEAD {
             *answer.body_mut() = ReplyBody::Empty;
         }
         let took = started.elapsed();
         self.count(&parts.method, &info, &answer, took);
-        if let Some(audit) = &self.audit {
-            audit.write(&audit::Event {
-                id: audit_id.to_str().unwrap_or_default(),
-                time: &self.clock.wall().rfc3339_micros(),
-                user: who.as_ref().map_or("", |user| user.name.as_str()),
-                verb: info.verb,
-                uri: uri.path_and_query().map_or("", |text| text.as_str()),
-                source: peer.address.ip(),
-                agent: header(&parts.headers, &USER_AGENT),
-                code: answer.status().as_u16(),
-                microseconds: took.as_micros() as u64,
-                annotations: &annotations,
-            });
-        }
         answer
     }
 
@@ -179,20 +168,21 @@ impl Gateway {
         }
     }
 
-    /// Authentication, the client's limits, impersonation and authorization. Returns the effective user and client, or
-    /// the refusal.
+    /// The client's limits, impersonation and authorization. Returns the effective user and client, or the refusal.
     async fn admit(
         &self,
         peer: &Peer,
         parts: &Parts,
         info: &RequestInfo<'_>,
+        identified: Result<(Arc<User>, bool), Status>,
+        trail: Option<&Trail>,
     ) -> Result<(Arc<User>, Option<Arc<Client>>), Status> {
         if let PeerCertificate::User { not_after, .. } = peer.certificate {
             self.metrics.client_certificate(not_after - self.now());
         }
-        let (sender, open) = self.decide(|| self.identify(peer, parts, info)).await?;
+        let (sender, open) = identified?;
         if open {
-            return Ok((self.decide(|| impersonate(sender.clone(), &parts.headers, &self.authorizer)).await?, None));
+            return Ok((self.decide(|| self.permitted(&sender, parts, info, open, trail)).await?, None));
         }
         let client = self.clients.find(&sender, peer.address.ip());
         if !peer.connection.is_authenticated() {
@@ -202,7 +192,7 @@ impl Gateway {
         if let Some(client) = &client {
             self.clients.request(client, &sender)?;
         }
-        let permitted = pin!(self.decide(|| self.permitted(sender.clone(), parts, info)));
+        let permitted = pin!(self.decide(|| self.permitted(&sender, parts, info, open, trail)));
         let user = in_turns(account(&client), permitted).await?;
         let client = if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find(&user, peer.address.ip()) };
         Ok((user, client))
@@ -231,13 +221,29 @@ impl Gateway {
         Ok((user, open))
     }
 
-    /// Impersonation and authorization of a known user.
-    fn permitted(&self, user: Arc<User>, parts: &Parts, info: &RequestInfo<'_>) -> Result<Arc<User>, Status> {
-        let user = impersonate(user, &parts.headers, &self.authorizer)?;
-        match self.authorize(&user, &info.attributes()) {
-            Err(denied) if !self.cold.authorizes(parts.method.as_str(), info) => Err(denied),
-            _ => Ok(user),
+    /// Impersonation and authorization of a known user. open: the path is open to anybody.
+    fn permitted(
+        &self,
+        sender: &Arc<User>,
+        parts: &Parts,
+        info: &RequestInfo<'_>,
+        open: bool,
+        trail: Option<&Trail>,
+    ) -> Result<Arc<User>, Status> {
+        let user = impersonate(sender.clone(), &parts.headers, &self.authorizer)?;
+        let attributes = info.attributes();
+        let (verdict, decided) = match if open { Ok(()) } else { self.authorize(&user, &attributes) } {
+            Ok(()) => (Verdict::Allow, Ok(())),
+            Err(_) if self.cold.authorizes(parts.method.as_str(), info) => (Verdict::LeftToHandler, Ok(())),
+            Err(denied) => (Verdict::Forbid, Err(denied)),
+        };
+        if let Some(trail) = trail {
+            if !Arc::ptr_eq(&user, sender) {
+                trail.impersonates(&user);
+            }
+            trail.authorized(&user, &attributes, verdict);
         }
+        decided.map(|()| user)
     }
 
     /// A request from this process itself, made as `user`. It skips TLS, HTTP and authentication. `uri`: path and
@@ -260,13 +266,18 @@ impl Gateway {
             return Err(bad(&"a watch does not end"));
         }
         let started = Instant::now();
-        let answer = match self.decide(|| self.permitted(user.clone(), &parts, &info)).await {
+        let id = self.request_ids.next();
+        let trail = Arrival::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
+        let mut answer = match self.decide(|| self.permitted(&user, &parts, &info, false, trail.as_deref())).await {
             Err(status) => reply::status(&status),
             Ok(user) => {
                 let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
-                self.within_bounds(&call, Upload::memory(body), None).await
+                audit::within(trail.clone(), self.within_bounds(&call, Upload::memory(body), None)).await
             }
         };
+        if let Some(trail) = trail {
+            self.audit_response(trail, &user.name, &mut answer).await;
+        }
         self.count(&parts.method, &info, &answer, started.elapsed());
         let (head, body) = answer.into_parts();
         let body = body.collect().await.map_err(|error| bad(&error))?.to_bytes();
@@ -323,7 +334,7 @@ impl Gateway {
         let mut answer = self.route(call, body, upgrade, &mut usage).await;
         place.name(answer.headers_mut());
         if usage.is_some() {
-            answer.body_mut().keep(StreamGuard { usage, busy: None });
+            answer.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() });
         }
         Ok(answer)
     }
@@ -378,6 +389,7 @@ impl Gateway {
         if let Some(found) = &call.info.resource
             && let Some(kind) = registry.find(&found.group, &found.version, &found.resource)
         {
+            audit::with(|trail| trail.uses(&kind.compiled));
             match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                 Route::Object => {
                     let mut reply = self.object(call, kind.clone(), found, body).await;
@@ -385,7 +397,7 @@ impl Gateway {
                         return reply;
                     }
                     // Before the body moves into a WebSocket.
-                    reply.body_mut().keep(StreamGuard { usage: usage.take(), busy: None });
+                    reply.body_mut().keep(StreamGuard { usage: usage.take(), ..StreamGuard::default() });
                     return messages::watch(&call.parts.headers, upgrade, reply);
                 }
                 Route::Node => {

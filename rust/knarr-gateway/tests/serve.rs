@@ -381,3 +381,25 @@ async fn unread_lists_of_one_user_leave_room_for_others() {
     assert_eq!(admin.ask("POST", path, &[JSON], &second).await.0, 504, "a client would repeat the write after a 429");
     assert_eq!(other.ask("GET", &format!("{path}/b"), &[], "").await.0, 200);
 }
+
+struct Panics;
+
+impl ColdHandler for Panics {
+    fn call(&self, _request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
+        Box::pin(async { panic!("a bug") })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_panics_is_audited() {
+    use knarr_gateway::audit::{policy::Policy, queue::Queue};
+
+    let (world, queue) = (world(), Arc::new(Queue::new("log".to_owned(), 1 << 20)));
+    let policy = br#"{"omitStages":["RequestReceived"],"rules":[{"level":"Metadata"}]}"#;
+    world.gateway.start_audit(Policy::new(&knarr_value::json::from_slice(policy).unwrap()), vec![queue.clone()]);
+    world.gateway.cold.add("GET", "/bug", Arc::new(Panics));
+    let admin = world.admin();
+    assert!(admin.h1().await.send_request(admin.request("GET", "/bug", &[], "")).await.is_err());
+    let event = knarr_value::json::from_slice(&queue.take(Duration::ZERO).unwrap()).unwrap();
+    assert_eq!((event.str_at(&["stage"]), event.str_at(&["responseStatus", "reason"])), ("Panic", "InternalError"));
+}

@@ -9,6 +9,7 @@ use knarr_base::{BoxFuture, User};
 use knarr_schema::{FieldError, HookSteps};
 use knarr_value::{Str, Value};
 
+use crate::audit::Received;
 use crate::registry::KindEntry;
 use crate::request::{Request, Verb};
 use crate::status::Status;
@@ -61,8 +62,14 @@ pub trait Guard: Send + Sync {
     /// Whether a user may do something, for conditions and policies that ask.
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;
 
-    /// Adds notes of policies to the audit log's line about the current request.
+    /// Adds annotations to the audit events of the current request.
     fn annotate(&self, annotations: Vec<(String, String)>);
+
+    /// Whether the current request has audit events.
+    fn is_audited(&self) -> bool;
+
+    /// Adds the decoded body to them.
+    fn received(&self, body: Received<'_>);
 }
 
 /// No hooks at all: a kind that declares one cannot be served with it.

@@ -12,6 +12,7 @@
 //!
 //! Start reading at `dispatch`, then `verbs/create`, the longest path.
 
+mod audit;
 mod cache;
 mod conversion;
 mod counters;
@@ -29,6 +30,7 @@ mod verbs;
 mod write;
 mod written;
 
+pub use audit::Received;
 pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Webhooks};
 pub use machinery::{Machinery, Parts};
 pub use registry::{KindEntry, Registry};

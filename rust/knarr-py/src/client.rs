@@ -183,6 +183,8 @@ fn body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
 #[derive(Clone, Copy)]
 enum Form {
     Bytes,
+    /// The same, but a redirect is an error too.
+    Success,
     Object,
     Written,
 }
@@ -191,20 +193,21 @@ impl Form {
     fn parse(text: &str) -> PyResult<Self> {
         match text {
             "bytes" => Ok(Self::Bytes),
+            "success" => Ok(Self::Success),
             "object" => Ok(Self::Object),
             "written" => Ok(Self::Written),
-            _ => Err(PyValueError::new_err(format!("{text:?} is not bytes, object or written"))),
+            _ => Err(PyValueError::new_err(format!("{text:?} is not bytes, success, object or written"))),
         }
     }
 
     fn read(self, answer: Answer) -> Outcome {
-        if answer.code >= 400 {
+        if answer.code >= if matches!(self, Self::Success) { 300 } else { 400 } {
             return Outcome::Refused(answer);
         }
         let misread =
             |error: knarr_value::Error| Outcome::Failed(Error::Broken(format!("the server's response: {error}")));
         match self {
-            Self::Bytes => Outcome::Bytes(answer.body),
+            Self::Bytes | Self::Success => Outcome::Bytes(answer.body),
             Self::Object => json::from_slice(&answer.body).map_or_else(misread, Outcome::Object),
             Self::Written => json::from_slice(&answer.body).map_or_else(misread, |value| {
                 let text = |name: &str| value.str_at(&["metadata", name]).into();

@@ -249,7 +249,7 @@ struct Listener {
 }
 
 /// Gateway(machinery, *, client_ca, ca, token_signing_key, token_keys, issuer, audiences, kubelet_client_cert,
-/// kubelet_client_key, audit_log, anonymous_paths): authentication, authorization, flow control and routes in front of
+/// kubelet_client_key, anonymous_paths): authentication, authorization, flow control and routes in front of
 /// a Machinery. All keys and certificates are PEM bytes.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Gateway {
@@ -268,10 +268,10 @@ fn value_error(error: impl std::fmt::Display) -> PyErr {
 
 #[pymethods]
 impl Gateway {
-    /// Raises ValueError for unusable keys and certificates, and OSError if an audit log or thread cannot be opened.
+    /// Raises ValueError for unusable keys and certificates, and OSError if a thread cannot be started.
     #[new]
     #[pyo3(signature = (machinery, *, client_ca, ca, token_signing_key, kubelet_client_cert, kubelet_client_key,
-        issuer="https://kubernetes.default.svc.cluster.local".to_owned(), audiences=None, token_keys=Vec::new(), audit_log=None,
+        issuer="https://kubernetes.default.svc.cluster.local".to_owned(), audiences=None, token_keys=Vec::new(),
         anonymous=None))]
     #[allow(clippy::too_many_arguments)] // Keyword arguments of a Python constructor.
     fn new(
@@ -284,7 +284,6 @@ impl Gateway {
         issuer: String,
         audiences: Option<Vec<String>>,
         token_keys: Vec<Vec<u8>>,
-        audit_log: Option<PathBuf>,
         anonymous: Option<Vec<String>>,
     ) -> PyResult<Self> {
         let older_keys: Result<Vec<_>, _> = token_keys.iter().map(|pem| public_key_from_pem(pem)).collect();
@@ -300,7 +299,6 @@ impl Gateway {
             anonymous_paths: anonymous.unwrap_or_else(anonymous_paths),
             body_bytes_max: BODY_BYTES_MAX,
             request_timeout: REQUEST_TIMEOUT,
-            audit_log,
         };
         let core = Core::new(machinery.shared(), Arc::new(SystemClock), config)
             .map_err(|error| PyOSError::new_err(error.to_string()))?;

@@ -6,6 +6,7 @@ use pyo3::prelude::*;
 
 mod admission;
 mod aggregator;
+mod audit;
 mod client;
 mod clock;
 mod codec;
@@ -44,6 +45,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add("__version__", env!("CARGO_PKG_VERSION"))?;
     admission::register(m)?;
     aggregator::register(m)?;
+    audit::register(m)?;
     client::register(m)?;
     clock::register(m)?;
     codec::register(m)?;

@@ -4,13 +4,14 @@ use std::collections::{HashMap, VecDeque};
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::pin::pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{BoxFuture, Clock, SeededRng, Term, User};
+use knarr_gateway::audit::{self, Audit};
 use knarr_io::SystemClock;
 use knarr_machinery::{
     Accept, Encoding, Form, HookAnswer, HookCall, Hooks, KindEntry, Machinery, Options, Parts, Request, Response,
@@ -201,6 +202,7 @@ pub(crate) struct PyMachinery {
     machinery: Arc<Machinery>,
     hooks: Arc<PythonHooks>,
     library: Library,
+    pub(crate) audit: OnceLock<Arc<Audit>>,
 }
 
 impl PyMachinery {
@@ -263,7 +265,7 @@ impl PyMachinery {
         });
         let weak = Arc::downgrade(&machinery);
         start_thread("knarr-tick", move || keep_time(&weak))?;
-        Ok(Self { machinery, hooks, library: knarr_kinds::library() })
+        Ok(Self { machinery, hooks, library: knarr_kinds::library(), audit: OnceLock::new() })
     }
 
     /// Adds kinds in one step: for each one the result of `Kind.encode`, and its hooks by step. Raises ValueError if
@@ -381,7 +383,8 @@ impl PyMachinery {
             accept: Accept { encoding, form },
             options,
         };
-        let response = py.detach(|| block_on(self.machinery.handle(request)));
+        let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, true));
+        let response = py.detach(|| block_on(audit::traced(trail, self.machinery.handle(request))));
         let code = response.code();
         let answered = match &response {
             Response::Whole { content_type, .. } | Response::Watch { content_type, .. } => *content_type,

@@ -49,7 +49,7 @@ impl Scheduler {
                 },
             };
             match binder.authorize(&asks, &attributes) {
-                Ok(()) => binder.machinery.create_many(term, ("", "pods"), "binding", &asks, bindings),
+                Ok(()) => binder.bind_pods(term, &asks, bindings),
                 Err(status) => Box::pin(std::future::ready(bindings.iter().map(|_| Err(status.clone())).collect())),
             }
         });

@@ -200,6 +200,16 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
+    /// Annotations for the audit event, whether the object is admitted or not. It gets the same reads as `warnings`.
+    fn annotations(
+        &self,
+        _request: &AdmissionRequest<'_>,
+        _object: &Value,
+        _reads: Reads<'_>,
+    ) -> Vec<(String, String)> {
+        Vec::new()
+    }
+
     /// What an object adds to counters, based on what was read in [`Pass::Count`]; nothing if nothing was found. It is
     /// called for the new object and the old one, and the write's transaction adds the difference, so that writers do
     /// not conflict. To start a counter, it is called for all objects of the kind in the namespace.

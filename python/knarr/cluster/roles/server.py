@@ -11,7 +11,7 @@ from typing import Any
 
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.routes.join import requires_raft_ca
-from knarr.cluster import key_followers, log_config, master_node, notify, raft_ca, security, stores
+from knarr.cluster import audit, key_followers, log_config, master_node, notify, raft_ca, security, stores
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.metrics import master_metrics
 from knarr.cluster.prepare import alone, prepare
@@ -56,6 +56,7 @@ def run(config: Config) -> None:
         etcd=stores.connection(config) if config.store else None,
         shares=stores.told(config),
         logs=log_config.log_settings(config),
+        audit=audit.options(config),
         security=security.shared(config),
         security_fingerprints=security.fingerprints(security.shared(config)),
         encryption_file=config.encryption_provider_config,

@@ -74,7 +74,7 @@ impl Gateway {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
         }
         let mut reply = raw::relay(response, protocol, on_upgrade).await?;
-        reply.body_mut().keep(StreamGuard { usage, busy: None });
+        reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() });
         Ok(reply)
     }
 }

@@ -9,7 +9,7 @@ mod token_request;
 use std::sync::{Arc, Weak};
 
 use knarr_base::BoxFuture;
-use knarr_machinery::{Cause, Status};
+use knarr_machinery::{Cause, Received, Status};
 use knarr_schema::FieldError;
 use knarr_value::{Value, protobuf, value};
 
@@ -164,6 +164,8 @@ impl Form {
         value.set_path(&["apiVersion"], version);
         value.set_path(&["kind"], kind);
         self.check_types(gateway, &value)?;
+        let api_version = value.str_at(&["apiVersion"]);
+        crate::audit::with(|trail| trail.received(Received::Object { api_version, kind: self.kind, object: &value }));
         Ok(value)
     }
 

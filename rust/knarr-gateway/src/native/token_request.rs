@@ -72,12 +72,16 @@ fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Resul
         bound.set_path(&["warnafter"], issued + seconds);
     }
     let list = || audiences.iter().map(String::as_str).collect::<Value>();
+    let id = gateway.request_ids.next();
+    crate::audit::with(|trail| {
+        trail.annotate("authentication.kubernetes.io/issued-credential-id", format!("JTI={id}"))
+    });
     let claims = value!({
         "aud": (list()),
         "exp": (issued + lives),
         "iat": issued,
         "iss": issuer,
-        "jti": (gateway.request_ids.next()),
+        "jti": id,
         "kubernetes.io": bound,
         "nbf": issued,
         "sub": (format!("system:serviceaccount:{namespace}:{account}"))

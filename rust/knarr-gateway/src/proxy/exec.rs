@@ -60,7 +60,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
         Err(refused) => return Ok(*refused),
     };
     let kubelets = gateway.kubelets.load_full();
-    tokio::spawn(async move {
+    crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::websocket(client).await {
             translate(socket, protocol, streams, &kubelets, &node, &path).await;
         }

@@ -81,7 +81,7 @@ pub async fn relay(
         (http::StatusCode::SWITCHING_PROTOCOLS, Some(client)) => {
             let backend =
                 hyper::upgrade::on(response).await.map_err(|error| failure(502, format!("error proxying: {error}")))?;
-            tokio::spawn(splice(client, backend));
+            crate::audit::spawn_stream(splice(client, backend));
             upgrade::switching(wanted.unwrap_or_default())
         }
         (code, _) => {
@@ -119,7 +119,7 @@ pub async fn pass_upgrade(
     let headers: Vec<(HeaderName, HeaderValue)> =
         target.parts.headers.get_all(&version).iter().map(|value| (version.clone(), value.clone())).collect();
     let (backend, answered) = gateway.kubelets.load_full().upgrade(address, path, &headers).await?;
-    tokio::spawn(splice(client, backend));
+    crate::audit::spawn_stream(splice(client, backend));
     let mut answer = upgrade::switching("SPDY/3.1");
     for value in answered.get_all(&version) {
         answer.headers_mut().append(&version, value.clone());

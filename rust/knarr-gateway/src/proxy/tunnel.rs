@@ -59,7 +59,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
         Ok(reply) => reply,
         Err(refused) => return Ok(*refused),
     };
-    tokio::spawn(async move {
+    crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::websocket(client).await {
             match channels {
                 None => carry(socket, backend).await,

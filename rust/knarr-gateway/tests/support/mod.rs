@@ -208,7 +208,6 @@ impl World {
             anonymous_paths: anonymous_paths(),
             body_bytes_max: BODY_BYTES_MAX,
             request_timeout,
-            audit_log: None,
         };
         let gateway = Gateway::new(machinery.clone(), clock, config).expect("a gateway");
         native::serve(&gateway);

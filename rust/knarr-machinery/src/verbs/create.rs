@@ -30,6 +30,7 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let (mut value, mut warnings) = (object.value, object.warnings);
     entry.compiled.default(&mut value);
+    machinery.received_object(entry, &value);
     if meta::text(&value, "resourceVersion").parse::<u64>().is_ok_and(|revision| revision != 0) {
         return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
     }

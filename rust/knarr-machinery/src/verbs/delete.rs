@@ -101,6 +101,8 @@ fn options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, St
     if !request.body.is_empty() {
         const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
         let body = body::decode_typed(machinery, TYPE, "DeleteOptions", &request.body, &request.content_type)?;
+        let api_version = "meta.k8s.io/__internal"; // as in the events of kube-apiserver
+        machinery.received(crate::Received::Object { api_version, kind: "DeleteOptions", object: &body });
         let text = |path: &[&str]| body.path(path).and_then(Value::as_str).map(Into::into);
         let given = |field: &str| body.get(field).filter(|value| !value.is_null());
         // If there is a body, the query is ignored, except for a dry run.

@@ -8,7 +8,7 @@ use crate::verbs::update::{self, Source};
 use crate::write::patch::parse;
 
 pub(crate) async fn patch(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
-    let (patch, options) = parse(request)?;
+    let (patch, options) = parse(machinery, request)?;
     let mut warnings = Vec::new();
     let written = update::write(machinery, request, &Source::Patch(patch), options, &mut warnings).await?;
     answer::written(machinery, request, written, warnings).await

@@ -73,6 +73,11 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     if was.is_none_or(|was| was == time.as_bytes()) || last.is_none_or(|last| last > now.as_bytes()) {
         return Ok(None);
     }
+    if machinery.is_audited()
+        && let Ok(object) = knarr_value::json::from_slice(&request.body)
+    {
+        machinery.received_object(entry, &object);
+    }
     let mut next = record.value.to_vec();
     next[renewed].copy_from_slice(time.as_bytes());
     next[owned].copy_from_slice(now.as_bytes());

@@ -60,6 +60,7 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleD
 pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
     let options = body::write_options(Verb::Update, &request.options, false)?;
     let body = body::decode_typed(machinery, SCALE, "Scale", &request.body, &request.content_type)?;
+    machinery.received(crate::Received::Object { api_version: "autoscaling/v1", kind: "Scale", object: &body });
     meta::check_name(&body, &request.name)?;
     let tracked = Tracked::new(machinery, request, scale)?;
     let change = move |old: &Value| tracked.scaled(old, |_| Ok(body.clone()));
@@ -67,7 +68,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &Sca
 }
 
 pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
-    let (patch, options) = patch::parse(request)?;
+    let (patch, options) = patch::parse(machinery, request)?;
     let types = Arc::clone(&machinery.types);
     let id = type_id(machinery)?;
     let paths = scale.clone();

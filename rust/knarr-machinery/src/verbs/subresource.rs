@@ -61,6 +61,9 @@ pub(crate) async fn create(
     let id = types.kind(&info.group, &info.version, &info.kind);
     let type_name = id.map_or("", |id| types.get(id).name.as_str());
     let mut body = body::decode_typed(machinery, type_name, &info.kind, &request.body, &request.content_type)?;
+    let api_version =
+        if info.group.is_empty() { info.version.to_string() } else { format!("{}/{}", info.group, info.version) };
+    machinery.received(crate::Received::Object { api_version: &api_version, kind: &info.kind, object: &body });
     if request.name.is_empty() && meta::name(&body).is_empty() {
         return Err(Status::bad_request("Name parameter required."));
     }

@@ -45,6 +45,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<R
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let mut value = object.value;
     entry.compiled.default(&mut value);
+    machinery.received_object(entry, &value);
     meta::ensure_namespace(entry, &request.namespace, &mut value)?;
     meta::check_name(&value, &request.name)?;
     let mut warnings = object.warnings;

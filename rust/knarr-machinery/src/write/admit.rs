@@ -83,6 +83,12 @@ impl Machinery {
     ) -> Result<(), Status> {
         let admission = admission(request, operation, old, "");
         let found = self.find_reads(Pass::Validate, &admission, request, value, reads)?;
+        if operation != Operation::Delete && self.is_audited() {
+            let mut own = Reads { found: reads.found.clone(), ..Reads::default() };
+            let found = self.find_reads(Pass::Warn, &admission, request, value, &mut own)?;
+            let plugins = request.kind.compiled.plugins();
+            self.annotate(plugins.flat_map(|plugin| plugin.annotations(&admission, value, &found)).collect());
+        }
         request.kind.compiled.admit_valid(&admission, value, &found).map_err(denied)
     }
 

@@ -38,7 +38,7 @@ pub(crate) enum Patch {
 const CUSTOM_TYPES: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
 /// Errors: 415 for another media type, 413, 422 for invalid options.
-pub(crate) fn parse(request: &Request) -> Result<(Patch, WriteOptions), Status> {
+pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, WriteOptions), Status> {
     body::check_size(&request.body)?;
     let media_type = body::media_type(&request.content_type);
     let media_type = media_type.as_str();
@@ -80,6 +80,7 @@ pub(crate) fn parse(request: &Request) -> Result<(Patch, WriteOptions), Status> 
     };
     let strict: Vec<String> = parsed.strict_errors().collect();
     let value = parsed.value;
+    machinery.received(crate::Received::Patch(&value));
     let expects = |wanted: &str| {
         let go = if wanted == "array" { "[]handlers.jsonPatchOp" } else { "map[string]interface {}" };
         let found = value.type_name();

@@ -90,6 +90,14 @@ impl Rounds {
     }
 }
 
+/// The result of a webhook that lets a request go on.
+enum Answer {
+    /// With the version in which it has seen the object.
+    Admitted(Admitted, Equivalent),
+    /// It failed, and is optional.
+    FailedOpen,
+}
+
 /// Brings an object that a webhook has changed into its canonical form.
 type Settle<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync);
 
@@ -223,8 +231,15 @@ impl Machinery {
             if rounds.second && !rounds.again.contains(&index) {
                 continue;
             }
-            let Some((admitted, found)) = self.ask_webhook(webhook, subject, (object.as_ref(), old), true).await?
-            else {
+            let Some(asked) = self.ask_webhook(webhook, subject, (object.as_ref(), old), true).await.transpose() else {
+                continue;
+            };
+            let place = format!("round_{}_index_{index}", u8::from(rounds.second));
+            if !matches!(&asked, Ok(Answer::Admitted(admitted, _)) if admitted.patch.is_some()) {
+                self.annotate_mutation(webhook, &place, false, None);
+            }
+            let Answer::Admitted(admitted, found) = asked? else {
+                self.annotate_failed_open(webhook, "mutation", &place);
                 continue;
             };
             warnings.extend(admitted.warnings);
@@ -236,6 +251,7 @@ impl Machinery {
                     )));
                 };
                 let new = settle(self.patched(subject, &found, shown, &patch).await?)?;
+                self.annotate_mutation(webhook, &place, new != *shown, Some(&patch));
                 if new != *shown {
                     *shown = new;
                     rounds.change();
@@ -327,20 +343,29 @@ impl Machinery {
             .validating
             .iter()
             .map(|webhook| Box::pin(self.ask_webhook(webhook, subject, (object, old), false)));
-        for answer in join_all(asked.collect()).await {
-            warnings.extend(answer?.map_or_else(Vec::new, |(admitted, _)| admitted.warnings));
+        let answers = configured.validating.iter().zip(join_all(asked.collect()).await);
+        let answers = answers.filter_map(|(webhook, answer)| Some((webhook, answer.transpose()?)));
+        let mut refusal = None;
+        for (index, (webhook, answer)) in answers.enumerate() {
+            match answer {
+                Ok(Answer::Admitted(admitted, _)) => warnings.extend(admitted.warnings),
+                Ok(Answer::FailedOpen) => {
+                    self.annotate_failed_open(webhook, "validating", &format!("round_0_index_{index}"))
+                }
+                Err(status) => refusal = refusal.or(Some(status)),
+            }
         }
-        Ok(warnings)
+        refusal.map_or(Ok(warnings), Err)
     }
 
-    /// Asks one webhook. None: it does not apply, or it failed and is optional.
+    /// Asks one webhook. None: it does not apply.
     async fn ask_webhook(
         &self,
         webhook: &Webhook,
         subject: &Subject<'_>,
         (object, old): (Option<&Value>, Option<&Value>),
         mutating: bool,
-    ) -> Result<Option<(Admitted, Equivalent)>, Status> {
+    ) -> Result<Option<Answer>, Status> {
         if !webhook.concerns(&subject.resource.group, &subject.resource.plural) || is_exempt(&subject.resource) {
             return Ok(None);
         }
@@ -361,9 +386,16 @@ impl Machinery {
         };
         let posted = self.post(&webhook.target, review.into(), webhook.timeout).await;
         let answer = posted.map_err(|why| webhook.failed(&format!("failed to call webhook: {why}")));
-        match answer.and_then(|answer| webhook.read(&uid, mutating, &answer)) {
-            Ok(admitted) => Ok(Some((admitted, found))),
-            Err(Refused::Failed(_)) if webhook.optional => Ok(None),
+        let read = |answer: bytes::Bytes| {
+            let read = webhook.read(&uid, mutating, &answer);
+            if !matches!(read, Err(Refused::Failed(_))) && self.is_audited() {
+                self.annotate(webhook.annotations(&answer));
+            }
+            read
+        };
+        match answer.and_then(read) {
+            Ok(admitted) => Ok(Some(Answer::Admitted(admitted, found))),
+            Err(Refused::Failed(_)) if webhook.optional => Ok(Some(Answer::FailedOpen)),
             Err(error) => Err(refused(error)),
         }
     }

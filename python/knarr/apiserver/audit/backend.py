@@ -1,0 +1,103 @@
+"""Delivers the events of one queue. While that fails, they wait there; when it is full, new events are lost."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from typing import Any, Final, Protocol
+
+from knarr import _core
+
+log = logging.getLogger("knarr.apiserver")
+
+QUEUE_BYTES_MAX: Final = 32 << 20
+_RETRY_SECONDS: Final = (0.25, 10.0)  # the first wait, and the longest
+_STALLED_SECONDS: Final = 15.0
+_STOP_SECONDS: Final = 5.0
+
+
+class Rejected(Exception):
+    """The receiver will never accept these events."""
+
+
+class Sink(Protocol):
+    @property
+    def destination(self) -> str:
+        """For messages."""
+
+    @property
+    def linger_seconds(self) -> float:
+        """How long an event may wait for others."""
+
+    def write(self, lines: bytes) -> int:
+        """Deliver the first lines, and return their size. Raises Rejected, or OSError if it is worth another try."""
+
+
+class Backend:
+    def __init__(self, name: str, sink: Sink) -> None:
+        self.name, self.queue = name, _core.AuditQueue(name, QUEUE_BYTES_MAX)
+        self._sink = sink
+        self._error = ""
+        self._writing_since: float | None = None
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._run, name=f"knarr-audit-{name}", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Deliver what waits, if that is possible within a few seconds."""
+        self.queue.close()
+        self._stopping.set()
+        self._thread.join(_STOP_SECONDS)
+        if (lost := self.queue.counts()[1]) or self._thread.is_alive():
+            log.error("audit events were lost", extra={"backend": self.name, "counted": lost})
+
+    def status(self) -> dict[str, Any]:
+        """error: why the last delivery failed, or "". The counts are since the server's start."""
+        events, lost, waiting = self.queue.counts()
+        since = self._writing_since
+        stalled = since is not None and time.monotonic() - since > _STALLED_SECONDS
+        error = self._error or (f"no response for over {_STALLED_SECONDS:.0f} s" if stalled else "")
+        counts = {"events": events, "lost": lost, "waitingBytes": waiting}
+        return {"name": self.name, "destination": self._sink.destination, **counts, "error": error}
+
+    def _run(self) -> None:
+        while (lines := self.queue.take(self._sink.linger_seconds)) is not None:
+            if not self._deliver(lines):
+                break
+        while (lines := self.queue.take(0)) is not None:
+            self.queue.lose(lines.count(b"\n"))
+
+    def _deliver(self, lines: bytes) -> bool:
+        """Returns False if it has given up, because the server stops."""
+        wait = _RETRY_SECONDS[0]
+        while lines:
+            is_last_try = self._stopping.is_set()
+            try:
+                lines = lines[self._write(lines) :]
+            except Exception as error:  # noqa: BLE001 - whatever it is, the thread must go on and report it
+                self._report(getattr(error, "strerror", None) or str(error) or repr(error))
+                if is_last_try or isinstance(error, Rejected):
+                    self.queue.lose(lines.count(b"\n"))
+                    return isinstance(error, Rejected)
+                self._stopping.wait(wait)
+                wait = min(2 * wait, _RETRY_SECONDS[1])
+            else:
+                self._report("")
+        return True
+
+    def _write(self, lines: bytes) -> int:
+        self._writing_since = time.monotonic()
+        try:
+            return self._sink.write(lines)
+        finally:
+            self._writing_since = None
+
+    def _report(self, error: str) -> None:
+        if error and not self._error:
+            log.error("audit events cannot be delivered", extra={"backend": self.name, "error": error})
+        elif self._error and not error:
+            log.info("audit events are delivered again", extra={"backend": self.name, "lost": self.queue.counts()[1]})
+        self._error = error

@@ -1,0 +1,82 @@
+"""The audit log's file, rotated as by kube-apiserver: `audit.log` becomes `audit-2026-01-31T23-59-59.999.log`."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+_STAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
+
+
+@dataclass(frozen=True, slots=True)
+class LogFile:
+    """rotated_max, days_max: which rotated files are kept; 0 means no limit."""
+
+    path: Path
+    bytes_max: int
+    rotated_max: int = 0
+    days_max: int = 0
+    linger_seconds: float = 0.05
+
+    @property
+    def destination(self) -> str:
+        return str(self.path)
+
+    def write(self, lines: bytes) -> int:
+        """Append the lines that fit, and return their size; 0 after a rotation. Raises OSError, and then leaves no part
+        of a line. The file is opened each time, so it may be moved or deleted."""
+        descriptor = self._open()
+        try:
+            size = os.fstat(descriptor).st_size
+            if size and os.pread(descriptor, 1, size - 1) != b"\n":  # a crash has cut the last line
+                size += os.write(descriptor, b"\n")
+            fitting = lines.rfind(b"\n", 0, max(self.bytes_max - size, 0)) + 1
+            if not fitting and size:
+                self._rotate()
+                return 0
+            return _append(descriptor, size, memoryview(lines)[: fitting or lines.index(b"\n") + 1])
+        finally:
+            os.close(descriptor)
+
+    def _open(self) -> int:
+        flags = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
+        try:
+            return os.open(self.path, flags, 0o600)
+        except FileNotFoundError:
+            self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            return os.open(self.path, flags, 0o600)
+
+    def _rotate(self) -> None:
+        now = datetime.now(UTC)
+        while self._rotated_name(now).exists():
+            now += timedelta(milliseconds=1)
+        newest = self.path.rename(self._rotated_name(now))
+        pattern = re.compile(f"{re.escape(self.path.stem)}-{_STAMP}{re.escape(self.path.suffix)}")
+        # The newest one stays, even if the clock was set back.
+        older = sorted(path for path in self.path.parent.iterdir() if pattern.fullmatch(path.name) and path != newest)
+        expired = self._rotated_name(now - timedelta(days=self.days_max))
+        for newer_count, path in enumerate(reversed(older), 1):
+            if 0 < self.rotated_max <= newer_count or (self.days_max and path < expired):
+                path.unlink(missing_ok=True)
+
+    def _rotated_name(self, time: datetime) -> Path:
+        stamp = f"{time:%Y-%m-%dT%H-%M-%S}.{time.microsecond // 1000:03}"
+        return self.path.with_name(f"{self.path.stem}-{stamp}{self.path.suffix}")
+
+
+def _append(descriptor: int, size: int, lines: memoryview) -> int:
+    written = 0
+    try:
+        while written < len(lines):
+            written += os.write(descriptor, lines[written:])
+    except OSError:
+        if written:
+            with suppress(OSError):  # the next write ends the cut line
+                os.ftruncate(descriptor, size)
+        raise
+    return written

@@ -1,0 +1,39 @@
+"""Posts audit events to a webhook, as an audit.k8s.io/v1 EventList."""
+
+from __future__ import annotations
+
+from typing import Final
+from urllib.parse import urlsplit
+
+from knarr.apiserver.audit.backend import Rejected
+from knarr.client.audit_files import webhook_client
+from knarr.client.errors import ApiError, ConnectionFailed
+
+_TIMEOUT_SECONDS: Final = 30.0
+_HEAD: Final = b'{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":['
+#: These codes are about the events. If they were sent again and again, no later event would ever arrive.
+_REJECTIONS: Final = (400, 413, 422)
+
+
+class Webhook:
+    """kubeconfig: what `read_webhook` returns."""
+
+    linger_seconds = 1.0
+
+    def __init__(self, kubeconfig: str) -> None:
+        self._transport, self.destination = webhook_client(kubeconfig)
+        self._path = urlsplit(self.destination).path or "/"
+
+    def write(self, lines: bytes) -> int:
+        try:
+            self._post(lines)
+        except ConnectionFailed as error:
+            raise OSError(error.message) from None
+        except ApiError as error:
+            problem = f"the response has the status code {error.code}"
+            raise (Rejected if error.code in _REJECTIONS else OSError)(problem) from None
+        return len(lines)
+
+    def _post(self, lines: bytes) -> None:
+        body = b"".join((_HEAD, lines[:-1].replace(b"\n", b","), b"]}"))
+        self._transport.request(None, "POST", self._path, body, timeout=_TIMEOUT_SECONDS, form="success")

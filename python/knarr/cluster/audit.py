@@ -1,0 +1,87 @@
+"""The flags `--audit-...`: their checks, and the backends in `knarr status`."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.cluster import security
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import flag_of
+
+if TYPE_CHECKING:
+    from knarr.apiserver.audit import AuditOptions
+    from knarr.cluster.config import Config
+
+_LIMITS: Final = {"audit_log_maxsize": 1 << 20, "audit_log_maxbackup": 1 << 20, "audit_log_maxage": 36_500}
+_DEFAULT_MEGABYTES: Final = 100  # also for 0, as in kube-apiserver
+_HINTS: Final = {"log": "free some space there, or correct its permissions", "webhook": "check that server"}
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for flags that would have no effect, and for numbers that are out of range."""
+    backends = [name for name in ("audit_log_path", "audit_webhook_config_file") if getattr(config, name)]
+    if backends and not config.audit_policy_file:
+        raise Refusal(f"{flag_of(backends[0])} needs --audit-policy-file", "name a Policy that says what to record")
+    if config.audit_policy_file and not backends:
+        hint = "set audit-log-path or audit-webhook-config-file"
+        raise Refusal("--audit-policy-file is set, but its events would go nowhere", hint)
+    if Path(config.audit_log_path or "").name == "-":
+        raise Refusal("--audit-log-path cannot be standard output", "name a file")
+    for name, limit in _LIMITS.items():
+        if not 0 <= getattr(config, name) <= limit:
+            raise Refusal(f"{flag_of(name)} {getattr(config, name)} is out of range", f"use 0 to {limit}")
+
+
+def check_log_path(config: Config, before: Config | None) -> None:
+    """Raises Refusal if a new path cannot be written. A later fault must not keep the master down; `knarr status` shows
+    that."""
+    if not config.audit_log_path or (before is not None and before.audit_log_path == config.audit_log_path):
+        return
+    path = Path(config.audit_log_path)
+    existing = next(each for each in (path, *path.parents) if os.path.exists(each))
+    if not (existing.is_file() if existing == path else existing.is_dir()):
+        expected = "a regular file" if existing == path else "a directory"
+        raise Refusal(f"--audit-log-path: {existing} is not {expected}", "name a file such as /var/log/knarr/audit.log")
+    if not os.access(existing, os.W_OK):
+        raise Refusal(f"--audit-log-path: {existing} cannot be written", "check its mode, owner and file system")
+
+
+def options(config: Config) -> AuditOptions | None:
+    """For the API server. Raises Refusal."""
+    from knarr.apiserver.audit import AuditOptions
+    from knarr.apiserver.audit.log_file import LogFile
+
+    if not config.audit_policy_file:
+        return None
+    files, log = security.contents(config), None
+    if config.audit_log_path:
+        size = (config.audit_log_maxsize or _DEFAULT_MEGABYTES) << 20
+        log = LogFile(Path(config.audit_log_path), size, config.audit_log_maxbackup, config.audit_log_maxage)
+    return AuditOptions(files["audit_policy_file"], log, files.get("audit_webhook_config_file", ""))
+
+
+def backends(config: Config) -> list[dict[str, Any]]:
+    """The state of this master's backends; empty if its server does not respond."""
+    from knarr.cluster.health import get
+
+    response = get(config, "/knarr/v1/audit") if config.audit_policy_file else None
+    return list(json.loads(response)["backends"]) if response else []
+
+
+def lines(found: list[dict[str, Any]]) -> list[str]:
+    def line(each: dict[str, Any]) -> str:
+        failing = f": {each['error']}" if each["error"] else ""
+        return f"audit       {each['destination']} ({each['events']} events, {each['lost']} lost){failing}"
+
+    return [line(each) for each in found]
+
+
+def problem(found: list[dict[str, Any]]) -> Refusal | None:
+    for each in found:
+        if each["error"]:
+            message = f"audit events cannot be delivered to {each['destination']}: {each['error']}"
+            return Refusal(message, f"{_HINTS[each['name']]}; events are lost once their queue is full")
+    return None

@@ -1,0 +1,207 @@
+//! Writes the parts of an audit.k8s.io/v1 Event as JSON, in the order of Kubernetes. Every request passes here, so the
+//! text is written directly.
+
+use std::cell::RefCell;
+use std::io::Write as _;
+use std::net::IpAddr;
+
+use http::HeaderMap;
+use http::header::USER_AGENT;
+use knarr_authz::Target;
+use knarr_base::{User, WallTime};
+use knarr_value::json::write_str;
+use knarr_value::{Str, Value};
+
+const USER_AGENT_BYTES_MAX: usize = 1024;
+
+thread_local! {
+    /// The last second that was formatted, without its `Z`.
+    static SECOND: RefCell<(i64, String)> = const { RefCell::new((i64::MIN, String::new())) };
+}
+
+/// What a request says about itself. A request from within the process has no address.
+pub(super) struct Origin<'a> {
+    pub id: &'a [u8],
+    pub uri: &'a str,
+    pub verb: &'a str,
+    pub headers: Option<&'a HeaderMap>,
+    pub address: Option<IpAddr>,
+}
+
+/// Appends `before`, and then a string.
+pub(super) fn field(before: &str, text: &str, out: &mut Vec<u8>) {
+    out.extend_from_slice(before.as_bytes());
+    write_str(text, out);
+}
+
+/// Replaces the comma after the last item, if there is one, by a closing bracket.
+pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
+    out.pop_if(|last| *last == b',');
+    out.push(bracket);
+}
+
+/// A member of an object and its comma; nothing for an empty string.
+fn member(name: &str, text: &str, out: &mut Vec<u8>) {
+    if !text.is_empty() {
+        field(name, text, out);
+        out.push(b',');
+    }
+}
+
+fn strings(texts: &[String], out: &mut Vec<u8>) {
+    out.push(b'[');
+    for text in texts {
+        write_str(text, out);
+        out.push(b',');
+    }
+    close(b']', out);
+    out.push(b',');
+}
+
+pub(super) fn user(user: Option<&User>, out: &mut Vec<u8>) {
+    out.push(b'{');
+    if let Some(user) = user {
+        member("\"username\":", &user.name, out);
+        member("\"uid\":", &user.uid, out);
+        if !user.groups.is_empty() {
+            out.extend_from_slice(b"\"groups\":");
+            strings(&user.groups, out);
+        }
+        if !user.extra.is_empty() {
+            out.extend_from_slice(b"\"extra\":{");
+            for (key, values) in &user.extra {
+                write_str(key, out);
+                out.push(b':');
+                strings(values, out);
+            }
+            close(b'}', out);
+        }
+    }
+    close(b'}', out);
+}
+
+/// sourceIPs and userAgent. The last address is that of the connection; the client may have invented the others.
+pub(super) fn sender(origin: &Origin<'_>, out: &mut Vec<u8>) {
+    let Some(headers) = origin.headers else { return };
+    if let Some(address) = origin.address {
+        let mut claimed = claimed_addresses(headers);
+        claimed.pop_if(|last| *last == address.to_canonical());
+        out.extend_from_slice(b",\"sourceIPs\":[");
+        for address in claimed.into_iter().chain([address.to_canonical()]) {
+            // Writing to a Vec cannot fail.
+            let _ = write!(out, "\"{address}\",");
+        }
+        close(b']', out);
+    }
+    match headers.get(USER_AGENT).map(|agent| agent.as_bytes()).unwrap_or_default() {
+        [] => {}
+        agent if agent.len() <= USER_AGENT_BYTES_MAX => field(",\"userAgent\":", &String::from_utf8_lossy(agent), out),
+        agent => {
+            let start = String::from_utf8_lossy(&agent[..USER_AGENT_BYTES_MAX]);
+            field(",\"userAgent\":", &format!("{start}...TRUNCATED"), out);
+        }
+    }
+}
+
+/// Source: apimachinery `pkg/util/net.SourceIPs`.
+fn claimed_addresses(headers: &HeaderMap) -> Vec<IpAddr> {
+    static FORWARDED_FOR: http::HeaderName = http::HeaderName::from_static("x-forwarded-for");
+    static REAL_IP: http::HeaderName = http::HeaderName::from_static("x-real-ip");
+    let text = |name: &http::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    let parse = |text: &str| text.trim().parse::<IpAddr>().ok().map(|address| address.to_canonical());
+    let mut found: Vec<IpAddr> =
+        text(&FORWARDED_FOR).into_iter().flat_map(|list| list.split(',')).filter_map(parse).collect();
+    let real = text(&REAL_IP).and_then(parse).filter(|address| !found.contains(address));
+    found.extend(real);
+    found
+}
+
+/// Appends `before`, and then the time with microseconds.
+pub(super) fn time(before: &str, time: WallTime, out: &mut Vec<u8>) {
+    out.extend_from_slice(before.as_bytes());
+    out.push(b'"');
+    SECOND.with_borrow_mut(|(second, text)| {
+        if *second != time.0.div_euclid(1_000_000) {
+            (*second, *text) = (time.0.div_euclid(1_000_000), time.rfc3339());
+            text.pop();
+        }
+        out.extend_from_slice(text.as_bytes());
+    });
+    let mut fraction = *b".000000Z\"";
+    let mut micros = time.0.rem_euclid(1_000_000);
+    for digit in fraction[1..7].iter_mut().rev() {
+        *digit += (micros % 10) as u8;
+        micros /= 10;
+    }
+    out.extend_from_slice(&fraction);
+}
+
+/// The object of a request for a resource.
+#[derive(Default)]
+pub(super) struct ObjectRef {
+    resource: Str,
+    namespace: Str,
+    name: Str,
+    uid: Str,
+    group: Str,
+    version: Str,
+    resource_version: Str,
+    subresource: Str,
+}
+
+impl ObjectRef {
+    pub fn new(target: &Target<'_>, version: &str) -> Option<Self> {
+        let Target::Resource { group, resource, subresource, namespace, name, .. } = *target else { return None };
+        Some(Self {
+            resource: resource.into(),
+            namespace: namespace.into(),
+            name: name.into(),
+            group: group.into(),
+            version: version.into(),
+            subresource: subresource.into(),
+            ..Self::default()
+        })
+    }
+
+    /// Adds what the body says and the URL does not.
+    pub fn complete(&mut self, object: &Value) {
+        let Some(metadata) = object.get("metadata") else { return };
+        for (known, field) in [
+            (&mut self.namespace, "namespace"),
+            (&mut self.name, "name"),
+            (&mut self.uid, "uid"),
+            (&mut self.resource_version, "resourceVersion"),
+        ] {
+            if known.is_empty() {
+                *known = metadata.str_at(&[field]).into();
+            }
+        }
+    }
+
+    pub fn write(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b",\"objectRef\":{");
+        member("\"resource\":", &self.resource, out);
+        member("\"namespace\":", &self.namespace, out);
+        member("\"name\":", &self.name, out);
+        member("\"uid\":", &self.uid, out);
+        member("\"apiGroup\":", &self.group, out);
+        member("\"apiVersion\":", &self.version, out);
+        member("\"resourceVersion\":", &self.resource_version, out);
+        member("\"subresource\":", &self.subresource, out);
+        close(b'}', out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_those_of_the_clock_type() {
+        for micros in [0, 7, 999_999, 1_000_000, 1_795_465_458_012_340] {
+            let mut out = Vec::new();
+            time("", WallTime(micros), &mut out);
+            assert_eq!(out, format!("\"{}\"", WallTime(micros).rfc3339_micros()).into_bytes());
+        }
+    }
+}

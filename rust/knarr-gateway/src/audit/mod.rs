@@ -1,0 +1,218 @@
+//! Audit events: who asked for what, and what came of it.
+//!
+//! ```text
+//!  authenticated -> policy -> Trail: RequestReceived ... ResponseStarted (streams) ... dropped: ResponseComplete
+//!                                          |                   |                                    |
+//!                                          '---- one JSON line each, into the Queue of every backend '
+//! ```
+//! A request never waits for a backend: the owner of the server empties the queues, and a full queue counts what it
+//! loses. A request's [`Trail`] is found through its task, so the code that learns something needs no argument for it.
+//!
+//! Source: apiserver `pkg/audit`, `pkg/endpoints/filters/{audit,authn_audit,authorization}.go`.
+
+mod bodies;
+mod event;
+pub mod policy;
+pub mod queue;
+mod responses;
+mod trail;
+
+use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use http::request::Parts;
+use knarr_authz::{Attributes, Authorizer, Target};
+use knarr_base::{Clock, User, WallTime};
+use knarr_machinery::{Request, Response};
+use knarr_value::types::TypeTable;
+
+use crate::gateway::Gateway;
+use crate::ids::RequestIds;
+use crate::metrics::head;
+use crate::request_info::RequestInfo;
+use crate::{access, route};
+use event::Origin;
+use policy::Policy;
+use queue::Queue;
+pub use trail::Trail;
+pub(crate) use trail::Verdict;
+
+tokio::task_local! {
+    static TRAIL: Option<Arc<Trail>>;
+}
+
+/// Runs `work` as a part of the request that has this trail.
+pub(crate) fn within<F: Future>(trail: Option<Arc<Trail>>, work: F) -> impl Future<Output = F::Output> {
+    TRAIL.scope(trail, work)
+}
+
+/// The trail of the current request, if it is audited.
+pub(crate) fn current() -> Option<Arc<Trail>> {
+    TRAIL.try_with(Clone::clone).ok().flatten()
+}
+
+/// Calls `note` if the current request is audited.
+pub(crate) fn with<T>(note: impl FnOnce(&Trail) -> T) -> Option<T> {
+    TRAIL.try_with(|trail| trail.as_deref().map(note)).ok().flatten()
+}
+
+/// Runs an upgraded connection. The current request is complete when that has ended.
+pub(crate) fn spawn_stream(stream: impl Future<Output = ()> + Send + 'static) {
+    tokio::spawn(within(current(), stream));
+}
+
+/// Runs a request from within the process, and notes its response.
+pub async fn traced(trail: Option<Arc<Trail>>, work: impl Future<Output = Response>) -> Response {
+    let response = within(trail.clone(), work).await;
+    match (trail, &response) {
+        (Some(trail), Response::Whole { code, content_type, chunks, .. }) => {
+            trail.responded(*code, content_type, chunks)
+        }
+        (Some(trail), Response::Watch { .. }) => trail.responded(200, "", &[]),
+        (None, _) => {}
+    }
+    response
+}
+
+/// A policy and its backends.
+pub struct Audit {
+    policy: Policy,
+    queues: Vec<Arc<Queue>>,
+    authorizer: Arc<Authorizer>,
+    types: Arc<TypeTable>,
+    clock: Arc<dyn Clock>,
+    ids: RequestIds,
+}
+
+impl Gateway {
+    /// Audits all requests from now on. Returns None if that has been done before.
+    pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
+        let audit = Arc::new(Audit {
+            policy,
+            queues,
+            authorizer: self.authorizer.clone(),
+            types: self.machinery.types().clone(),
+            clock: self.clock.clone(),
+            ids: RequestIds::new(),
+        });
+        self.audit.set(audit.clone()).ok()?;
+        let shown = audit.clone();
+        self.metrics.add_source(Box::new(move |out| shown.metrics(out)));
+        Some(audit)
+    }
+}
+
+impl Audit {
+    /// Begins the trail of a request for the machinery that comes from within the process. None: it is not audited.
+    pub fn begin_call(self: &Arc<Self>, request: &Request, allowed: bool) -> Option<Arc<Trail>> {
+        let attributes = Attributes { verb: request.verb.as_str(), target: access::target(request, None) };
+        self.begin_internal(&request.user, &attributes, &request.kind.compiled.version, allowed)
+    }
+
+    /// Like `begin_call`, for a write that is no [`Request`]: a binding of the scheduler.
+    pub fn begin_internal(
+        self: &Arc<Self>,
+        user: &User,
+        attributes: &Attributes<'_>,
+        version: &str,
+        allowed: bool,
+    ) -> Option<Arc<Trail>> {
+        let treatment = self.policy.treatment(Some(user), attributes)?;
+        let (id, uri) = (self.ids.next(), path_of(&attributes.target, version));
+        let origin = Origin { id: id.as_bytes(), uri: &uri, verb: attributes.verb, headers: None, address: None };
+        let trail = Trail::begin(self, treatment, self.clock.wall(), &origin, Some(user), (attributes, version), false);
+        trail.authorized(user, attributes, if allowed { Verdict::Allow } else { Verdict::Forbid });
+        Some(trail)
+    }
+
+    fn metrics(&self, out: &mut String) {
+        // Writing to a String cannot fail.
+        let events = self.queues.first().map_or(0, |queue| queue.counts().events);
+        head(out, "apiserver_audit_event_total", "counter", "Audit events generated.");
+        let _ = writeln!(out, "apiserver_audit_event_total {events}");
+        head(out, "apiserver_audit_error_total", "counter", "Audit events that a backend has lost.");
+        for queue in &self.queues {
+            let _ = writeln!(out, "apiserver_audit_error_total{{plugin=\"{}\"}} {}", queue.name, queue.counts().lost);
+        }
+    }
+}
+
+/// The path that a client would use.
+fn path_of(target: &Target<'_>, version: &str) -> String {
+    let (group, resource, subresource, namespace, name) = match *target {
+        Target::Path(path) => return path.to_owned(),
+        Target::Resource { group, resource, subresource, namespace, name, .. } => {
+            (group, resource, subresource, namespace, name)
+        }
+    };
+    let root = if group.is_empty() { "api" } else { "apis" };
+    let namespaces = if namespace.is_empty() { "" } else { "namespaces" };
+    let mut path = String::with_capacity(128);
+    for segment in [root, group, version, namespaces, namespace, resource, name, subresource] {
+        if !segment.is_empty() {
+            path.extend(["/", segment]);
+        }
+    }
+    path
+}
+
+/// A path without a resource as routes read it, if it is spelled another way. That must not get it past a rule.
+fn routed_path(info: &RequestInfo<'_>) -> Option<String> {
+    let path = info.path;
+    let is_odd = info.resource.is_none() && (path.contains('%') || path.starts_with("//") || path.ends_with('/'));
+    is_odd.then(|| format!("/{}", info.segments().unwrap_or_default().join("/")))
+}
+
+/// An HTTP request whose user is not known yet. If the client leaves before that, it is audited without a user.
+pub(crate) struct Arrival<'a> {
+    /// None: nothing is audited, or the trail has begun.
+    audit: Option<(&'a Arc<Audit>, WallTime)>,
+    id: &'a [u8],
+    parts: &'a Parts,
+    info: &'a RequestInfo<'a>,
+    address: Option<IpAddr>,
+}
+
+impl<'a> Arrival<'a> {
+    pub fn new(
+        audit: Option<&'a Arc<Audit>>,
+        id: &'a [u8],
+        parts: &'a Parts,
+        info: &'a RequestInfo<'a>,
+        address: Option<IpAddr>,
+    ) -> Self {
+        Self { audit: audit.map(|audit| (audit, audit.clock.wall())), id, parts, info, address }
+    }
+
+    /// user: None if authentication has failed. Returns None if the request is not audited.
+    pub fn identified(mut self, user: Option<&User>) -> Option<Arc<Trail>> {
+        self.begin(user)
+    }
+
+    fn begin(&mut self, user: Option<&User>) -> Option<Arc<Trail>> {
+        let (audit, received) = self.audit.take()?;
+        let (parts, info) = (self.parts, self.info);
+        let unusual = (info.verb.is_empty() && info.resource.is_none()).then(|| parts.method.as_str().to_lowercase());
+        let routed = routed_path(info);
+        let target = routed.as_deref().map_or(info.attributes().target, Target::Path);
+        let attributes = Attributes { verb: unusual.as_deref().unwrap_or(info.verb), target };
+        let treatment = audit.policy.treatment(user, &attributes)?;
+        let origin = Origin {
+            id: self.id,
+            uri: parts.uri.path_and_query().map_or("", |uri| uri.as_str()),
+            verb: attributes.verb,
+            headers: Some(&parts.headers),
+            address: self.address,
+        };
+        let version = info.resource.as_ref().map_or("", |found| &found.version);
+        let streams = info.verb == "watch" || info.resource.as_ref().is_some_and(route::is_proxied);
+        Some(Trail::begin(audit, treatment, received, &origin, user, (&attributes, version), streams))
+    }
+}
+
+impl Drop for Arrival<'_> {
+    fn drop(&mut self) {
+        self.begin(None);
+    }
+}

@@ -1,0 +1,156 @@
+//! An audit Policy: the first rule that matches a request says what is recorded about it.
+//!
+//! Source: apiserver `pkg/audit/policy/checker.go`.
+
+use knarr_authz::{Attributes, Target};
+use knarr_base::User;
+use knarr_value::Value;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    Metadata,
+    Request,
+    RequestResponse,
+}
+
+impl Level {
+    const ALL: [Self; 3] = [Self::Metadata, Self::Request, Self::RequestResponse];
+
+    pub fn name(self) -> &'static str {
+        ["Metadata", "Request", "RequestResponse"][self as usize]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    RequestReceived,
+    ResponseStarted,
+    ResponseComplete,
+    Panic,
+}
+
+impl Stage {
+    const ALL: [Self; 4] = [Self::RequestReceived, Self::ResponseStarted, Self::ResponseComplete, Self::Panic];
+
+    pub fn name(self) -> &'static str {
+        ["RequestReceived", "ResponseStarted", "ResponseComplete", "Panic"][self as usize]
+    }
+}
+
+/// What is recorded about a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Treatment {
+    pub level: Level,
+    /// By [`Stage`].
+    pub omitted: [bool; 4],
+    pub omits_managed_fields: bool,
+}
+
+#[derive(Debug)]
+struct GroupResources {
+    group: String,
+    resources: Vec<String>,
+    names: Vec<String>,
+}
+
+/// An empty list matches everything.
+#[derive(Debug)]
+struct Rule {
+    /// None: the level None.
+    treatment: Option<Treatment>,
+    users: Vec<String>,
+    groups: Vec<String>,
+    verbs: Vec<String>,
+    namespaces: Vec<String>,
+    resources: Vec<GroupResources>,
+    urls: Vec<String>,
+}
+
+#[derive(Debug)]
+pub struct Policy(Vec<Rule>);
+
+fn items<'v>(of: &'v Value, field: &str) -> &'v [Value] {
+    of.get(field).and_then(Value::as_list).unwrap_or_default()
+}
+
+fn texts(of: &Value, field: &str) -> Vec<String> {
+    items(of, field).iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+fn admits(list: &[String], value: &str) -> bool {
+    list.is_empty() || list.iter().any(|listed| listed == value)
+}
+
+impl Policy {
+    /// policy: a valid audit.k8s.io/v1 Policy.
+    pub fn new(policy: &Value) -> Self {
+        let rule = |rule: &Value| {
+            let omitted = [texts(policy, "omitStages"), texts(rule, "omitStages")].concat();
+            let managed_fields = [rule, policy].into_iter().find_map(|of| of.get("omitManagedFields")?.as_bool());
+            let level = Level::ALL.into_iter().find(|level| level.name() == rule.str_at(&["level"]));
+            let resources = items(rule, "resources").iter().map(|of| GroupResources {
+                group: of.str_at(&["group"]).to_owned(),
+                resources: texts(of, "resources"),
+                names: texts(of, "resourceNames"),
+            });
+            Rule {
+                treatment: level.map(|level| Treatment {
+                    level,
+                    omitted: Stage::ALL.map(|stage| omitted.iter().any(|name| name == stage.name())),
+                    omits_managed_fields: managed_fields.unwrap_or(false),
+                }),
+                users: texts(rule, "users"),
+                groups: texts(rule, "userGroups"),
+                verbs: texts(rule, "verbs"),
+                namespaces: texts(rule, "namespaces"),
+                resources: resources.collect(),
+                urls: texts(rule, "nonResourceURLs"),
+            }
+        };
+        Self(items(policy, "rules").iter().map(rule).collect())
+    }
+
+    /// None: the request is not audited. user: the sender, not whom it impersonates; None if authentication has failed.
+    pub(crate) fn treatment(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<Treatment> {
+        let matches = |rule: &&Rule| {
+            rule.matches_user(user) && admits(&rule.verbs, request.verb) && rule.matches_target(&request.target)
+        };
+        self.0.iter().find(matches)?.treatment
+    }
+}
+
+impl Rule {
+    fn matches_user(&self, user: Option<&User>) -> bool {
+        let Some(user) = user else { return self.users.is_empty() && self.groups.is_empty() };
+        admits(&self.users, &user.name)
+            && (self.groups.is_empty() || user.groups.iter().any(|group| self.groups.contains(group)))
+    }
+
+    fn matches_target(&self, target: &Target<'_>) -> bool {
+        match *target {
+            Target::Path(path) => {
+                let matches = |url: &String| url.strip_suffix('*').map_or(url == path, |start| path.starts_with(start));
+                self.namespaces.is_empty()
+                    && self.resources.is_empty()
+                    && (self.urls.is_empty() || self.urls.iter().any(matches))
+            }
+            Target::Resource { group, resource, subresource, namespace, name, .. } => {
+                let matches = |of: &GroupResources| of.group == group && of.matches(resource, subresource, name);
+                self.urls.is_empty()
+                    && admits(&self.namespaces, namespace)
+                    && (self.resources.is_empty() || self.resources.iter().any(matches))
+            }
+        }
+    }
+}
+
+impl GroupResources {
+    fn matches(&self, resource: &str, subresource: &str, name: &str) -> bool {
+        let matches = |pattern: &String| match pattern.split_once('/') {
+            None => pattern == "*" || (pattern == resource && subresource.is_empty()),
+            Some((first, "*")) => first == resource,
+            Some((first, second)) => (first == "*" || first == resource) && !second.is_empty() && second == subresource,
+        };
+        self.resources.is_empty() || (admits(&self.names, name) && self.resources.iter().any(matches))
+    }
+}

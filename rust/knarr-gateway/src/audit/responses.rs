@@ -1,0 +1,64 @@
+//! Notes the responses of the gateway, and those of the scheduler's bindings, which pass no handler.
+
+use std::sync::Arc;
+
+use http::header::CONTENT_TYPE;
+use knarr_authz::{Attributes, Target};
+use knarr_base::limits::INLINE_BYTES_MAX;
+use knarr_base::{BoxFuture, Term, User};
+use knarr_machinery::{Received, Status};
+use knarr_value::Value;
+
+use super::{Trail, within};
+use crate::connections::StreamGuard;
+use crate::gateway::Gateway;
+use crate::reply::Reply;
+
+impl Gateway {
+    /// If the response is a stream, the request is complete when that ends.
+    pub(crate) async fn audit_response(&self, trail: Arc<Trail>, user: &str, response: &mut Reply) {
+        let code = response.status().as_u16();
+        let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
+        let large = response.body().with_chunks(|chunks| {
+            if trail.records_response() && chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > INLINE_BYTES_MAX {
+                return Some(chunks.to_vec());
+            }
+            trail.responded(code, content_type, chunks);
+            None
+        });
+        if let Some(chunks) = large {
+            let (trail, content_type) = (trail.clone(), content_type.to_owned());
+            Box::pin(self.offload.run(user, async move { trail.responded(code, &content_type, &chunks) })).await;
+        }
+        response.body_mut().keep(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
+    }
+
+    /// Binds pods for a user who may do that in every namespace. Each binding is audited as a request of its own.
+    pub fn bind_pods(&self, term: Term, user: &Arc<User>, bindings: Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> {
+        let bind = |bindings| self.machinery.create_many(term, ("", "pods"), "binding", user, bindings);
+        let Some(audit) = self.audit.get() else { return bind(bindings) };
+        let audited = |binding: Value| {
+            let target = Target::Resource {
+                group: "",
+                resource: "pods",
+                subresource: "binding",
+                namespace: binding.str_at(&["metadata", "namespace"]),
+                name: binding.str_at(&["metadata", "name"]),
+                node_name: None,
+            };
+            let trail = audit.begin_internal(user, &Attributes { verb: "create", target }, "v1", true);
+            if let Some(trail) = &trail {
+                trail.received(Received::Object { api_version: "v1", kind: "Binding", object: &binding });
+            }
+            let bound = within(trail.clone(), bind(vec![binding]));
+            async move {
+                let result = bound.await.pop().unwrap_or_else(|| Err(Status::internal("a binding has no result")));
+                if let Some(trail) = trail {
+                    trail.ended_with(result.as_ref().err().unwrap_or(&Status::created()));
+                }
+                result
+            }
+        };
+        Box::pin(futures_util::future::join_all(bindings.into_iter().map(audited).collect::<Vec<_>>()))
+    }
+}

@@ -1,0 +1,311 @@
+//! What is known about one audited request. Its last event is written when the trail is dropped, so there is one
+//! however the request ends.
+
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use knarr_authz::{Attributes, Decision, Target};
+use knarr_base::{User, WallTime};
+use knarr_machinery::{Received, Status};
+use knarr_schema::CompiledKind;
+use knarr_value::{Value, json};
+use parking_lot::Mutex;
+
+use super::event::{self, ObjectRef, Origin};
+use super::policy::{Level, Stage, Treatment};
+use super::{Audit, bodies};
+
+const DECISION: &str = "authorization.k8s.io/decision";
+const REASON: &str = "authorization.k8s.io/reason";
+/// These annotations contain a part of the object, so they need the level Request.
+const PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
+/// Resources of the core group. Other kinds declare their deprecation.
+const DEPRECATED: [&str; 2] = ["componentstatuses", "endpoints"];
+/// A thread keeps its buffer for events up to this size.
+const LINE_BYTES_KEPT: usize = 64 << 10;
+
+thread_local! {
+    static LINE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What authorization has said.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Allow,
+    Forbid,
+    /// The handler of the path decides, and responds with 403 or not.
+    LeftToHandler,
+}
+
+/// What becomes known while the request is processed. The byte strings are JSON, or empty.
+#[derive(Default)]
+struct Findings {
+    impersonated: Vec<u8>,
+    object: Option<ObjectRef>,
+    authorization: Option<(Verdict, String)>,
+    annotations: Vec<(Cow<'static, str>, String)>,
+    /// 0: there is no response yet.
+    code: u16,
+    status: Vec<u8>,
+    request: Vec<u8>,
+    response: Vec<u8>,
+    /// A body was too large.
+    truncated: bool,
+}
+
+pub struct Trail {
+    audit: Arc<Audit>,
+    treatment: Treatment,
+    received: WallTime,
+    /// The text that all its events begin with, and where the stage and the impersonated user go.
+    head: Vec<u8>,
+    stage_at: usize,
+    impersonated_at: usize,
+    /// A watch, a log or a proxy.
+    streams: bool,
+    /// Without a user, the only event has the stage ResponseStarted, as in Kubernetes.
+    authenticated: bool,
+    /// The response is an object of the API. Those of other paths may contain keys, and are never recorded.
+    returns_object: bool,
+    findings: Mutex<Findings>,
+}
+
+impl Trail {
+    pub(super) fn begin(
+        audit: &Arc<Audit>,
+        treatment: Treatment,
+        received: WallTime,
+        origin: &Origin<'_>,
+        user: Option<&User>,
+        (attributes, version): (&Attributes<'_>, &str),
+        streams: bool,
+    ) -> Arc<Self> {
+        let mut head = Vec::with_capacity(768);
+        head.extend_from_slice(br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","level":""#);
+        head.extend_from_slice(treatment.level.name().as_bytes());
+        event::field("\",\"auditID\":", &String::from_utf8_lossy(origin.id), &mut head);
+        head.extend_from_slice(b",\"stage\":\"");
+        let stage_at = head.len();
+        event::field("\",\"requestURI\":", origin.uri, &mut head);
+        event::field(",\"verb\":", origin.verb, &mut head);
+        head.extend_from_slice(b",\"user\":");
+        event::user(user, &mut head);
+        let impersonated_at = head.len();
+        event::sender(origin, &mut head);
+        let returns_object = match attributes.target {
+            Target::Path(path) => matches!(path.split('/').nth(1), Some("api" | "apis")),
+            Target::Resource { .. } => true,
+        };
+        let trail = Arc::new(Self {
+            audit: audit.clone(),
+            treatment,
+            received,
+            head,
+            stage_at,
+            impersonated_at,
+            streams,
+            authenticated: user.is_some(),
+            returns_object,
+            findings: Mutex::new(Findings {
+                object: ObjectRef::new(&attributes.target, version),
+                ..Findings::default()
+            }),
+        });
+        if trail.authenticated {
+            trail.emit(Stage::RequestReceived);
+        }
+        trail
+    }
+
+    pub(crate) fn impersonates(&self, user: &User) {
+        let text = &mut self.findings.lock().impersonated;
+        text.clear();
+        text.extend_from_slice(b",\"impersonatedUser\":");
+        event::user(Some(user), text);
+    }
+
+    /// A later decision replaces an earlier one.
+    pub(crate) fn authorized(&self, user: &User, attributes: &Attributes<'_>, verdict: Verdict) {
+        let authorizer = &self.audit.authorizer;
+        let reason = match verdict {
+            Verdict::Allow => authorizer.explain(user, attributes).unwrap_or_default(),
+            Verdict::Forbid => match authorizer.authorize(user, attributes) {
+                Decision::Denied(reason) => reason,
+                Decision::Allowed => String::new(),
+            },
+            Verdict::LeftToHandler => String::new(),
+        };
+        self.findings.lock().authorization = Some((verdict, reason));
+    }
+
+    /// The first value of a key remains.
+    pub(crate) fn annotate(&self, key: impl Into<Cow<'static, str>>, value: String) {
+        let key = key.into();
+        let too_detailed = self.treatment.level == Level::Metadata && key.starts_with(PATCH_PREFIX);
+        let annotations = &mut self.findings.lock().annotations;
+        if !too_detailed && key != DECISION && key != REASON && annotations.iter().all(|(known, _)| *known != key) {
+            annotations.push((key, value));
+        }
+    }
+
+    /// Notes whether the API of this kind is deprecated.
+    pub(crate) fn uses(&self, kind: &CompiledKind) {
+        if !kind.deprecation.is_empty() || (kind.group.is_empty() && DEPRECATED.contains(&kind.plural.as_str())) {
+            self.annotate("k8s.io/deprecated", "true".to_owned());
+        }
+    }
+
+    /// Notes the decoded body. The first one remains, because a request may cause others: an eviction deletes.
+    pub fn received(&self, body: Received<'_>) {
+        let findings = &mut *self.findings.lock();
+        if let (Received::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
+            reference.complete(object);
+        }
+        if self.treatment.level == Level::Metadata || !findings.request.is_empty() || findings.truncated {
+            return;
+        }
+        findings.request = match body {
+            Received::Patch(patch) => json::to_vec(patch),
+            Received::Object { api_version, kind, object } => {
+                self.json_of(bodies::understood(&self.audit.types, api_version, kind, object))
+            }
+        };
+        if findings.request.len() > bodies::BYTES_MAX {
+            (findings.request, findings.truncated) = (Vec::new(), true);
+        }
+    }
+
+    fn json_of(&self, mut object: Value) -> Vec<u8> {
+        if self.treatment.omits_managed_fields {
+            bodies::remove_managed_fields(&mut object);
+        }
+        json::to_vec(&object)
+    }
+
+    /// Whether [`Trail::responded`] decodes every body, and not only a Status.
+    pub(crate) fn records_response(&self) -> bool {
+        self.treatment.level == Level::RequestResponse && self.returns_object
+    }
+
+    /// Notes the response. chunks: its whole body; none for a stream.
+    pub(crate) fn responded(&self, code: u16, content_type: &str, chunks: &[Bytes]) {
+        let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        let is_needed = self.records_response() || code >= 400 || bodies::may_be_status(content_type, chunks);
+        let decoded = (is_needed && (1..=bodies::BYTES_MAX).contains(&bytes))
+            .then(|| bodies::decode(&self.audit.types, content_type, &chunks.concat()))
+            .flatten();
+        let status = decoded.as_ref().and_then(|response| bodies::status_of(response, code));
+        let is_recorded = self.treatment.level == Level::RequestResponse && (self.returns_object || status.is_some());
+        let response = decoded.filter(|_| is_recorded).map(|response| self.json_of(response));
+        {
+            let findings = &mut *self.findings.lock();
+            findings.code = code;
+            findings.status = status.unwrap_or_default();
+            findings.response = response.unwrap_or_default();
+            findings.truncated |= is_recorded && bytes > bodies::BYTES_MAX;
+        }
+        if self.streams && self.authenticated {
+            self.emit(Stage::ResponseStarted);
+        }
+    }
+
+    /// Notes a response that is a Status.
+    pub fn ended_with(&self, status: &Status) {
+        self.responded(status.code, "application/json", &[status.to_json().into()]);
+    }
+
+    fn emit(&self, stage: Stage) {
+        if self.treatment.omitted[stage as usize] {
+            return;
+        }
+        let now = if stage == Stage::RequestReceived { self.received } else { self.audit.clock.wall() };
+        let findings = &*self.findings.lock();
+        let body_bytes = findings.request.len() + findings.response.len();
+        let mut line = LINE.take();
+        let mut written = None;
+        for queue in &self.audit.queues {
+            let with_bodies = body_bytes == 0 || queue.is_roomy_for(body_bytes);
+            if written.replace(with_bodies) != Some(with_bodies) {
+                line.clear();
+                self.write(stage, now, findings, with_bodies, &mut line);
+            }
+            queue.push(&line);
+        }
+        if line.capacity() <= LINE_BYTES_KEPT {
+            LINE.set(line);
+        }
+    }
+
+    fn write(&self, stage: Stage, now: WallTime, findings: &Findings, with_bodies: bool, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.head[..self.stage_at]);
+        out.extend_from_slice(stage.name().as_bytes());
+        out.extend_from_slice(&self.head[self.stage_at..self.impersonated_at]);
+        out.extend_from_slice(&findings.impersonated);
+        out.extend_from_slice(&self.head[self.impersonated_at..]);
+        if let Some(object) = &findings.object {
+            object.write(out);
+        }
+        if !findings.status.is_empty() {
+            out.extend_from_slice(b",\"responseStatus\":");
+            out.extend_from_slice(&findings.status);
+        } else if let Ok(code) = http::StatusCode::from_u16(findings.code) {
+            out.extend_from_slice(br#","responseStatus":{"metadata":{},"code":"#);
+            out.extend_from_slice(code.as_str().as_bytes());
+            out.push(b'}');
+        }
+        for (name, body) in [(",\"requestObject\":", &findings.request), (",\"responseObject\":", &findings.response)] {
+            if with_bodies && !body.is_empty() {
+                out.extend_from_slice(name.as_bytes());
+                out.extend_from_slice(body);
+            }
+        }
+        event::time(",\"requestReceivedTimestamp\":", self.received, out);
+        event::time(",\"stageTimestamp\":", now, out);
+        write_annotations(findings, findings.truncated || !with_bodies, out);
+        out.extend_from_slice(b"}\n");
+    }
+}
+
+fn write_annotations(findings: &Findings, truncated: bool, out: &mut Vec<u8>) {
+    if findings.authorization.is_none() && findings.annotations.is_empty() && !truncated {
+        return;
+    }
+    out.extend_from_slice(b",\"annotations\":{");
+    if let Some((verdict, reason)) = &findings.authorization {
+        let before = match (verdict, findings.code) {
+            (Verdict::Forbid, _) | (Verdict::LeftToHandler, 403) => {
+                r#""authorization.k8s.io/decision":"forbid","authorization.k8s.io/reason":"#
+            }
+            _ => r#""authorization.k8s.io/decision":"allow","authorization.k8s.io/reason":"#,
+        };
+        event::field(before, reason, out);
+        out.push(b',');
+    }
+    for (key, value) in &findings.annotations {
+        json::write_str(key, out);
+        event::field(":", value, out);
+        out.push(b',');
+    }
+    if truncated {
+        out.extend_from_slice(br#""audit.k8s.io/truncated":"true""#);
+    }
+    event::close(b'}', out);
+}
+
+impl Drop for Trail {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.streams = false;
+            self.ended_with(&Status::internal("the server panicked"));
+            return self.emit(Stage::Panic);
+        }
+        if self.findings.get_mut().code == 0 {
+            self.ended_with(&Status::timeout(
+                "the connection was closed before the response; a write may have succeeded",
+            ));
+        }
+        self.emit(if self.authenticated { Stage::ResponseComplete } else { Stage::ResponseStarted });
+    }
+}

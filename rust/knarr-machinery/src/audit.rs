@@ -1,0 +1,64 @@
+//! Tells the audit log what only the machinery learns about a request: its decoded body, and what admission has noted.
+
+use knarr_admission::Webhook;
+use knarr_value::{Value, json, value};
+
+use crate::machinery::Machinery;
+use crate::registry::KindEntry;
+
+/// The decoded body of a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Received<'a> {
+    /// With its defaults. It may lack apiVersion and kind.
+    Object {
+        api_version: &'a str,
+        kind: &'a str,
+        object: &'a Value,
+    },
+    Patch(&'a Value),
+}
+
+impl Machinery {
+    /// Whether the current request is audited. If not, notes about it are dropped.
+    pub(crate) fn is_audited(&self) -> bool {
+        self.guard.get().is_some_and(|guard| guard.is_audited())
+    }
+
+    pub(crate) fn received(&self, body: Received<'_>) {
+        if let Some(guard) = self.guard.get() {
+            guard.received(body);
+        }
+    }
+
+    pub(crate) fn received_object(&self, entry: &KindEntry, object: &Value) {
+        self.received(Received::Object { api_version: &entry.api_version, kind: &entry.compiled.kind, object });
+    }
+
+    /// place: `round_0_index_0`. patch: the one that was applied.
+    pub(crate) fn annotate_mutation(&self, webhook: &Webhook, place: &str, mutated: bool, patch: Option<&Value>) {
+        if !self.is_audited() {
+            return;
+        }
+        let annotation = |prefix: &str, fields: Vec<(&str, Value)>| {
+            let mut about =
+                value!({ "configuration": (webhook.configuration.as_str()), "webhook": (webhook.name.as_str()) });
+            fields.into_iter().for_each(|(name, field)| about.set_path(&[name], field));
+            (
+                format!("{prefix}.webhook.admission.k8s.io/{place}"),
+                String::from_utf8_lossy(&json::to_vec(&about)).into_owned(),
+            )
+        };
+        let mut annotations = vec![annotation("mutation", vec![("mutated", mutated.into())])];
+        if let Some(mut patch) = patch.cloned() {
+            let operations = patch.as_list_mut().into_iter().flatten();
+            operations.filter_map(Value::as_map_mut).for_each(|operation| operation.sort_keys());
+            annotations.push(annotation("patch", vec![("patch", patch), ("patchType", "JSONPatch".into())]));
+        }
+        self.annotate(annotations);
+    }
+
+    /// An optional webhook could not be asked. role: `mutation` or `validating`.
+    pub(crate) fn annotate_failed_open(&self, webhook: &Webhook, role: &str, place: &str) {
+        self.annotate(vec![(format!("failed-open.{role}.webhook.admission.k8s.io/{place}"), webhook.name.clone())]);
+    }
+}
