@@ -28,6 +28,7 @@ PARTS = {
     "clients": "bench.clients:measure",
     "operators": "bench.operators.measure:measure",
     "kubectl": "bench.kubectl.compare:measure",
+    "dashboard": "bench.dashboard:measure",
     "job": "bench.job:measure",
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",

@@ -68,6 +68,7 @@ run_lint() {
         mypy -p knarr -p tools &&
         lint-imports &&
         python -m tools generate --check &&
+        sh python/dashboard-ui/build.sh --check &&
         cargo clippy --release --locked --workspace --all-targets -q -- -D warnings
 }
 

@@ -96,7 +96,8 @@ def add_environment(root: Path) -> None:
     link(root / "usr/bin/knarr", "../lib/knarr/bin/knarr")
     unit = prefix / "site-packages/knarr/cluster/knarr.service"
     write(root / "usr/lib/systemd/system/knarr.service", unit.read_text())
-    notice = f"The licences of the bundled Python packages are in /{PREFIX}/site-packages/*.dist-info.\n\n"
+    notice = f"The licences of the bundled Python packages are in /{PREFIX}/site-packages/*.dist-info.\n"
+    notice += f"Those of the dashboard's libraries are in /{PREFIX}/site-packages/knarr/dashboard/static.\n\n"
     write(root / "usr/share/doc/knarr/copyright", notice + (HERE.parents[1] / "LICENSE").read_text())
 
 

@@ -41,6 +41,7 @@ IMPORTERS = {
     "codec.py": "the codecs, for everybody",
     "controllers/_cronjob/schedule.py": "the reader of cron schedules",
     "controllers/runtime": "views",
+    "dashboard/overview.py": "views of all nodes and pods",
     "kits/log_query.py": "the check of a log search",
     "kits/process_metrics.py": "the metrics that the core keeps for a process, and the dates of certificates",
     "kits/quantity.py": "quantities",

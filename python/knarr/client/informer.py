@@ -107,8 +107,8 @@ class Informer:
         while True:
             try:
                 if not self._revision:
-                    await self._list()
-                await self._follow()
+                    await self.list()
+                await self.follow()
             except Expired:
                 _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
                 self._revision = ""
@@ -120,7 +120,7 @@ class Informer:
                 )
                 await self._wait(error.retry_after if isinstance(error, TooManyRequests) else None)
 
-    async def _list(self) -> None:
+    async def list(self) -> None:
         """List all pages. Like in client-go's reflector, the first request accepts any revision from the server's cache
         (resourceVersion 0). After an expiry that could lead to the same 410 again, so then the newest state is
         requested."""
@@ -139,7 +139,7 @@ class Informer:
         self._revision = revision
         self.synced.set()
 
-    async def _follow(self) -> None:
+    async def follow(self) -> None:
         """One watch, from the last revision until it ends."""
         seconds = _WATCH_MIN + self._random.randrange(_WATCH_MIN)
         params = self._params(

@@ -73,7 +73,7 @@ async def test_a_kill_that_raised_is_repeated(node: TestNode) -> None:
 
 async def test_a_pod_says_which_object_it_waits_for(node: TestNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("knarr.agent.pods.referenced_objects.SYNC_SECONDS", 0.05)
-    monkeypatch.setattr("knarr.client.informer.Informer._list", broken)
+    monkeypatch.setattr("knarr.client.informer.Informer.list", broken)
     node.run("p", {"envFrom": [{"secretRef": {"name": "s"}}]})
     await node.api.until(lambda: any('could not read Secret "s"' in event[2] for event in node.api.events("p")))
 

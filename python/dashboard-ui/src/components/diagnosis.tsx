@@ -1,0 +1,76 @@
+// The findings of `knarr why`.
+
+import { usePoll } from "../data";
+import { count, type Tone } from "../format";
+import type { Diagnosis, Finding, Polled } from "../types";
+import { Badge, Card, Loading, ObjectLink, Problem } from "./basics";
+
+const TONES: Record<Finding["severity"] | Diagnosis["status"], Tone> = {
+  healthy: "good",
+  unhealthy: "bad",
+  error: "bad",
+  warning: "warning",
+  progressing: "warning",
+  unknown: "neutral",
+};
+const AFFECTED_MAX = 3;
+
+function isLoading({ value, error }: Polled<Diagnosis>): boolean {
+  return !value && !error;
+}
+
+function FindingItem({ finding }: { finding: Finding }) {
+  const listed = finding.affected.slice(0, AFFECTED_MAX);
+  const more = Object.values(finding.affectedCounts).reduce((sum, each) => sum + each, -listed.length);
+  return (
+    <li>
+      <p>
+        <Badge tone={TONES[finding.severity]}>{finding.reason}</Badge> <strong>{finding.message}</strong>
+      </p>
+      {finding.evidence.map((line) => (
+        <p key={line}>{line}</p>
+      ))}
+      {finding.logs.length > 0 && <pre>{finding.logs.join("\n")}</pre>}
+      {finding.hint && (
+        <p>
+          <span class="muted">Hint:</span> {finding.hint}
+        </p>
+      )}
+      <p class="links">
+        <span class="muted">Affects:</span>
+        {(listed.length ? listed : [finding.object]).map((each) => (
+          <ObjectLink key={`${each.kind}/${each.namespace}/${each.name}`} to={each} />
+        ))}
+        {more > 0 && <span class="muted">and {count(more)} more</span>}
+      </p>
+    </li>
+  );
+}
+
+export function DiagnosisCard({ title, url }: { title: string; url: string }) {
+  const { data, error } = usePoll(url, 2, url, isLoading);
+  const report = data?.value;
+  const failure = error ?? data?.error;
+  return (
+    <Card title={title} aside={report && <Badge tone={TONES[report.status]}>{report.status}</Badge>}>
+      <Problem failure={failure} />
+      {!report && !failure && <Loading />}
+      {report && <p class="muted">{report.summary}</p>}
+      {!!report?.findings.length && (
+        <ul class="findings">
+          {report.findings.map((finding, at) => (
+            <FindingItem key={at} finding={finding} />
+          ))}
+        </ul>
+      )}
+      {!!report?.unchecked.length && (
+        <details class="muted">
+          <summary>Not everything could be checked</summary>
+          {report.unchecked.map((line) => (
+            <p key={line}>{line}</p>
+          ))}
+        </details>
+      )}
+    </Card>
+  );
+}

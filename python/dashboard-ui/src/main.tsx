@@ -1,0 +1,60 @@
+import { render } from "preact";
+import { useEffect, useMemo } from "preact/hooks";
+import { Loading, Message, Problem } from "./components/basics";
+import { Header, Help, Sidebar } from "./components/frame";
+import { dataUrl, rejectedToken, usePoll } from "./data";
+import { onShortcut } from "./keyboard";
+import { Session } from "./kinds";
+import { type Route, route, token } from "./route";
+import { useStore } from "./store";
+import type { Cluster, Kind } from "./types";
+import { KindsPage } from "./views/kinds";
+import { ListPage } from "./views/list";
+import { LoginPage } from "./views/login";
+import { ObjectPage } from "./views/object";
+import { OverviewPage } from "./views/overview";
+import { SearchPage } from "./views/search";
+
+function Page({ page, params, kinds }: Route & { kinds?: Kind[] }) {
+  if (page === "") return <OverviewPage params={params} />;
+  if (page === "logs") return <SearchPage params={params} />;
+  if (!kinds) return <Loading />;
+  if (page === "kinds") return <KindsPage params={params} />;
+  const kind = kinds.find((each) => each.id === page);
+  if (!kind) return <Message tone="bad">This cluster has no resource “{page}”.</Message>;
+  if (!params.name) return <ListPage key={page} kind={kind} params={params} />;
+  return <ObjectPage key={`${page}/${params.namespace}/${params.name}`} kind={kind} params={params} />;
+}
+
+function Dashboard() {
+  const { page, params } = useStore(route);
+  const cluster = usePoll<Cluster>(dataUrl("cluster"), 2);
+  const kinds = usePoll<Kind[]>(dataUrl("kinds"), 10);
+  const session = useMemo(() => ({ kinds: kinds.data ?? [], cluster: cluster.data }), [kinds.data, cluster.data]);
+  useEffect(() => {
+    document.title = `${params.name ?? (page || "overview")} · knarr`;
+  }, [page, params.name]);
+  const error = cluster.error ?? kinds.error;
+  return (
+    <Session.Provider value={session}>
+      <div class="frame">
+        <Sidebar page={page} namespace={params.namespace} />
+        <Header page={page} params={params} connected={!cluster.error} />
+        <main>
+          {error && <Problem failure={error} banner />}
+          <Page page={page} params={params} kinds={kinds.data} />
+        </main>
+      </div>
+      <Help />
+    </Session.Provider>
+  );
+}
+
+function App() {
+  const current = useStore(token);
+  const rejected = useStore(rejectedToken);
+  return current && current !== rejected ? <Dashboard key={current} /> : <LoginPage rejected={!!current} />;
+}
+
+addEventListener("keydown", onShortcut);
+render(<App />, document.body);

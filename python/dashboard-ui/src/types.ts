@@ -1,0 +1,132 @@
+// The responses of python/knarr/dashboard/api.py.
+
+/** code: the HTTP status of the API server, or 0 if it did not respond. */
+export interface Failure {
+  code: number;
+  message: string;
+}
+
+export interface Polled<T> {
+  value: T | null;
+  error: Failure | null;
+}
+
+export interface Mirrored {
+  complete: boolean;
+  error: Failure | null;
+}
+
+export interface Cluster {
+  server: string;
+  namespace: string;
+}
+
+export interface Kind {
+  id: string;
+  group: string;
+  kind: string;
+  plural: string;
+  namespaced: boolean;
+  shortNames: string[];
+}
+
+export interface Row {
+  namespace: string;
+  name: string;
+  created: string;
+  cells: string[];
+}
+
+export interface TableWindow extends Mirrored {
+  columns: { name: string; wide: boolean }[];
+  total: number;
+  matching: number;
+  offset: number;
+  rows: Row[];
+}
+
+export interface Master {
+  name: string;
+  role: string;
+  address?: string;
+  responding?: boolean | null;
+  lag?: number | null;
+}
+
+export type Load = "cpu" | "memory" | "pods";
+
+export interface Nodes extends Mirrored, Record<Load, (number | null)[]> {
+  names: string[];
+  states: string[];
+}
+
+export interface Overview {
+  masters: Polled<Master[]>;
+  nodes: Nodes;
+  pods: Mirrored & { phases: Record<string, number> };
+  usage: {
+    samples: [seconds: number, cores: number, bytes: number][];
+    cores: number;
+    bytes: number;
+    error: Failure | null;
+  };
+}
+
+export interface Reference {
+  apiVersion: string;
+  kind: string;
+  name: string;
+  namespace?: string;
+}
+
+export interface Finding {
+  severity: "error" | "warning" | "progressing" | "unknown";
+  reason: string;
+  message: string;
+  object: Reference;
+  evidence: string[];
+  logs: string[];
+  hint: string;
+  affected: Reference[];
+  affectedCounts: Record<string, number>;
+}
+
+export interface Diagnosis {
+  status: "healthy" | "unhealthy" | "progressing" | "unknown";
+  summary: string;
+  findings: Finding[];
+  unchecked: string[];
+}
+
+export interface Details {
+  metadata: {
+    name: string;
+    uid?: string;
+    creationTimestamp?: string;
+    deletionTimestamp?: string;
+    labels?: Record<string, string>;
+    annotations?: Record<string, string>;
+    finalizers?: string[];
+  };
+  yaml: string;
+  owners: Reference[];
+  conditions: { type: string; status: string; reason: string; message: string; lastTransitionTime: string }[];
+  secret: Record<string, string> | null;
+  revealed: boolean;
+  node: string;
+  containers: { name: string; image: string; state: string; ready: boolean; restarts: number }[];
+  defaultContainer: string;
+  podSelector: string;
+}
+
+export interface LogLine {
+  time: string;
+  message: string;
+  node?: string;
+  namespace?: string;
+  pod?: string;
+  container?: string;
+  component?: string;
+}
+
+export type LogRecord = LogLine | { notice: string } | { error: Failure };

@@ -1,0 +1,149 @@
+import type { ComponentChildren } from "preact";
+import { useMemo, useState } from "preact/hooks";
+import { Loading, Problem, Toggle } from "../components/basics";
+import { DiagnosisCard } from "../components/diagnosis";
+import { LogView } from "../components/logs";
+import { Table } from "../components/table";
+import { dataUrl, usePoll } from "../data";
+import { pluralTitle } from "../kinds";
+import { href, type Params, setParams } from "../route";
+import type { Details, Kind } from "../types";
+import { LogSearch } from "./search";
+import { Summary } from "./summary";
+
+const WORKLOADS =
+  /^(replicationcontrollers|(deployments|replicasets|statefulsets|daemonsets)\.apps|(cron)?jobs\.batch)$/;
+const HIGHLIGHTED_LINES_MAX = 5000;
+
+function Yaml({ text }: { text: string }) {
+  const content = useMemo(() => {
+    const lines = text.split(/(?<=\n)/);
+    if (lines.length > HIGHLIGHTED_LINES_MAX) return text;
+    return lines.map((line, at) => {
+      const [, indent, key] = /^([ -]*)([\w./-]+)(?=:\s)/.exec(line) ?? [];
+      return key ? [indent, <b key={at}>{key}</b>, line.slice(`${indent}${key}`.length)] : line;
+    });
+  }, [text]);
+  return (
+    // biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls
+    <pre class="card yaml" data-table tabIndex={0}>
+      {content}
+    </pre>
+  );
+}
+
+function ContainerLogs({ params, details }: { params: Params; details: Details }) {
+  const { namespace, name, previous, follow, container = details.defaultContainer } = params;
+  return (
+    <>
+      <div class="toolbar">
+        <input
+          type="search"
+          aria-label="Filter"
+          placeholder="Filter"
+          value={params.filter ?? ""}
+          onInput={(event) => setParams({ filter: event.currentTarget.value })}
+        />
+        <select
+          aria-label="Container"
+          value={container}
+          onChange={(event) => setParams({ container: event.currentTarget.value })}
+        >
+          {details.containers.map((each) => (
+            <option key={each.name} value={each.name}>
+              {each.name}
+            </option>
+          ))}
+        </select>
+        <Toggle params={params} name="follow">
+          Follow
+        </Toggle>
+        <Toggle params={params} name="previous">
+          Before the last restart
+        </Toggle>
+      </div>
+      <LogView
+        url={dataUrl("logs", { namespace, name, container, previous, follow })}
+        follow={follow === "true"}
+        filter={params.filter}
+      />
+    </>
+  );
+}
+
+function fieldEquals(field: string, value: string): string {
+  return `${field}=${value.replace(/[\\,=]/g, "\\$&")}`;
+}
+
+/** The tabs of this object, by their titles. */
+function tabsOf(kind: Kind, params: Params, details: Details): Record<string, ComponentChildren> {
+  const { name = "" } = params;
+  const namespace = kind.namespaced ? params.namespace : undefined;
+  const involved = [fieldEquals("involvedObject.kind", kind.kind), fieldEquals("involvedObject.name", name)];
+  const tabs: Record<string, ComponentChildren> = {
+    Summary: (
+      <>
+        <DiagnosisCard title="Health" url={dataUrl("why", { resource: kind.id, namespace, name })} />
+        <Summary kind={kind} namespace={namespace} details={details} />
+      </>
+    ),
+    YAML: <Yaml text={details.yaml} />,
+    Events: <Table key="events" resource="events" params={params} selection={{ namespace, fields: involved.join() }} />,
+  };
+  const pods = (selection: Params) => <Table key="pods" resource="pods" params={params} selection={selection} />;
+  const search = (scope: Params) => <LogSearch params={params} scope={scope} />;
+  if (kind.id === "pods") tabs.Logs = <ContainerLogs params={params} details={details} />;
+  if (WORKLOADS.test(kind.id)) tabs.Logs = search({ namespace, workload: `${kind.kind}/${name}` });
+  if (kind.id === "nodes") {
+    tabs.Logs = search({ system: "true", node: name });
+    tabs.Pods = pods({ fields: fieldEquals("spec.nodeName", name) });
+  }
+  if (kind.id === "namespaces") {
+    tabs.Logs = search({ namespace: name });
+    tabs.Pods = pods({ namespace: name });
+  }
+  if (details.podSelector) tabs.Pods = pods({ namespace, labels: details.podSelector });
+  return tabs;
+}
+
+export function ObjectPage({ kind, params }: { kind: Kind; params: Params }) {
+  const { namespace, name } = params;
+  const [reveal, setReveal] = useState(false); // not in the URL: a link must not reveal anything
+  const { data, error } = usePoll<Details>(
+    dataUrl("object", { resource: kind.id, namespace, name, reveal: reveal ? "true" : "" }),
+    2,
+  );
+  const tabs = data ? tabsOf(kind, params, data) : {};
+  const current = Object.keys(tabs).find((title) => title.toLowerCase() === params.tab) ?? "Summary";
+  return (
+    <>
+      <div class="title">
+        <h1>
+          <a href={href(kind.id, { namespace })}>{pluralTitle(kind)}</a> <span class="muted">/</span> {name}{" "}
+          <small>{kind.namespaced && namespace}</small>
+        </h1>
+        {kind.id === "secrets" && (
+          <button type="button" onClick={() => setReveal(!reveal)}>
+            {reveal ? "Hide values" : "Show values"}
+          </button>
+        )}
+      </div>
+      <Problem failure={error} />
+      {!data && !error && <Loading />}
+      {data && (
+        <nav class="tabs" aria-label="Tabs">
+          {Object.keys(tabs).map((title) => (
+            <a
+              key={title}
+              href={href(kind.id, { namespace, name, tab: title === "Summary" ? "" : title.toLowerCase() })}
+              aria-current={title === current ? "page" : undefined}
+            >
+              {title}
+            </a>
+          ))}
+        </nav>
+      )}
+      {tabs[current]}
+    </>
+  );
+}

@@ -1,0 +1,151 @@
+import { Badge, Card, Loading, Problem } from "../components/basics";
+import { DiagnosisCard } from "../components/diagnosis";
+import { NodeMap } from "../components/map";
+import { Plot } from "../components/plot";
+import { dataUrl, usePoll } from "../data";
+import { bytes, cores, count, tone } from "../format";
+import { href, type Params, setParams } from "../route";
+import type { Load, Nodes, Overview } from "../types";
+
+const LOADS: [Load, string][] = [
+  ["cpu", "CPU"],
+  ["memory", "Memory"],
+  ["pods", "Pods"],
+];
+const PHASES = ["Running", "NotReady", "Pending", "Failed", "Unknown", "Succeeded"];
+
+function isLoading({ nodes, masters }: Overview): boolean {
+  return !(nodes.complete || nodes.error) || !(masters.value || masters.error);
+}
+
+function Masters({ masters: { value, error } }: Overview) {
+  return (
+    <Card title="Masters">
+      <Problem failure={error} />
+      {!value && !error && <Loading />}
+      {value?.map(({ name, address, role, responding, lag }) => (
+        <p key={name} class="entry">
+          <span class={`dot ${responding == null ? "neutral" : responding ? "good" : "bad"}`} />
+          <span class="grow" title={address}>
+            {name} <span class="muted">{address}</span>
+          </span>
+          {!!lag && <span class="muted">{count(lag)} behind</span>}
+          <Badge tone={responding === false ? "bad" : role === "leader" ? "good" : "neutral"}>
+            {responding === false ? "not responding" : role}
+          </Badge>
+        </p>
+      ))}
+    </Card>
+  );
+}
+
+function Pods({ pods: { phases, complete, error } }: Overview) {
+  const present = PHASES.filter((phase) => phases[phase]);
+  const total = Object.values(phases).reduce((sum, each) => sum + each, 0);
+  return (
+    <Card title="Pods" aside={complete && <a href={href("pods")}>{count(total)} in all namespaces</a>}>
+      <Problem failure={error} />
+      {!complete && !error && <Loading />}
+      {complete && (
+        <>
+          <div class="bar">
+            {present.map((phase) => (
+              <span key={phase} class={tone(phase)} style={{ flexGrow: phases[phase] }} />
+            ))}
+          </div>
+          <p class="links">
+            {present.map((phase) => (
+              <span key={phase} class="entry">
+                <span class={`dot ${tone(phase)}`} />
+                {count(phases[phase] ?? 0)} {phase}
+              </span>
+            ))}
+          </p>
+        </>
+      )}
+    </Card>
+  );
+}
+
+function Usage({ usage, column }: Overview & { column: 1 | 2 }) {
+  const isCpu = column === 1;
+  const [format, available] = isCpu ? [cores, usage.cores] : [bytes, usage.bytes];
+  const values = usage.samples.map((sample) => sample[column]);
+  const last = usage.error ? undefined : values.at(-1);
+  const share = last !== undefined && available > 0 && `of ${format(available)}`;
+  const aside = last !== undefined && (
+    <span>
+      <strong>{format(last)}</strong> {share} {isCpu && "cores"}
+      {share && ` (${Math.round((100 * last) / available)}%)`}
+    </span>
+  );
+  return (
+    <Card title={isCpu ? "CPU" : "Memory"} aside={aside}>
+      {usage.error?.code === 404 ? (
+        <p class="empty">This cluster has no metrics API.</p>
+      ) : (
+        <Problem failure={usage.error} />
+      )}
+      {values.length ? (
+        <Plot times={usage.samples.map(([time]) => time)} values={values} format={format} binary={!isCpu} />
+      ) : (
+        !usage.error && <p class="empty plot">No measurement yet.</p>
+      )}
+    </Card>
+  );
+}
+
+function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
+  const total = nodes.names.length;
+  const down = nodes.states.filter((state) => state === "NotReady").length;
+  const aside = total > 0 && (
+    <>
+      <a href={href("nodes")}>
+        {count(total - down)} of {count(total)} ready{!nodes.complete && ", loading…"}
+      </a>
+      <span class="segments">
+        {LOADS.map(([name, title]) => (
+          <button key={name} type="button" aria-pressed={name === load} onClick={() => setParams({ load: name })}>
+            {title}
+          </button>
+        ))}
+      </span>
+    </>
+  );
+  return (
+    <Card title="Nodes" aside={aside}>
+      <Problem failure={nodes.error} />
+      {total > 0 && <NodeMap nodes={nodes} load={load} />}
+      {!total && !nodes.error && (nodes.complete ? <p class="empty">This cluster has no nodes.</p> : <Loading />)}
+    </Card>
+  );
+}
+
+export function OverviewPage({ params }: { params: Params }) {
+  const url = dataUrl("overview");
+  const { data, error } = usePoll(url, 2, url, isLoading);
+  if (!data) return error ? <Problem failure={error} /> : <Loading />;
+  const hasNoMetrics = data.usage.error && !data.usage.samples.length;
+  const load = LOADS.find(([name]) => name === params.load)?.[0] ?? (hasNoMetrics ? "pods" : "cpu");
+  const { namespace } = params;
+  return (
+    <>
+      <h1>Overview</h1>
+      <div class="overview">
+        <div class="stack">
+          <Masters {...data} />
+          <Pods {...data} />
+        </div>
+        <Usage {...data} column={1} />
+        <Usage {...data} column={2} />
+      </div>
+      <NodesCard nodes={data.nodes} load={load} />
+      {!isLoading(data) && (
+        <DiagnosisCard
+          title={namespace ? `Problems in ${namespace}` : "Problems"}
+          url={dataUrl("problems", { namespace })}
+        />
+      )}
+    </>
+  );
+}

@@ -1,0 +1,149 @@
+"""The routes that the page calls. They only read, and raise ApiError or InputError."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Final
+
+from knarr.client.discovery import Served
+from knarr.client.errors import InputError
+from knarr.client.http import HttpClient
+from knarr.client.log_search import nanoseconds
+from knarr.client.protocol import Object
+from knarr.dashboard import logs, objects
+from knarr.dashboard.kinds import Kinds, path_segment
+from knarr.dashboard.overview import Overview
+from knarr.dashboard.sources import Polled, Sources
+from knarr.dashboard.tables import Ordering, Table
+from knarr.diagnosis import diagnose, diagnose_all
+from knarr.kits.log_query import LogQuery
+
+ROWS_MAX: Final = 500  # in one response
+_FINDINGS_MAX: Final = 100
+_OVERVIEW_IDLE_SECONDS: Final = 900.0  # the plots go on while the user looks at other pages
+_DIAGNOSIS_SECONDS: Final = 5.0
+_STATUS_TIMEOUT_SECONDS: Final = 15.0
+
+Query = Mapping[str, str]
+
+
+def _namespace(query: Query) -> str:
+    """Empty for all namespaces."""
+    return path_segment("namespace", query["namespace"]) if query.get("namespace") else ""
+
+
+def _number(query: Query, name: str, default: int) -> int:
+    text = query.get(name, str(default))
+    if not (text.isascii() and text.isdecimal() and len(text) < 10):
+        raise InputError(f"{name} must be a number that is not negative, not {text!r}")
+    return int(text)
+
+
+def _flag(query: Query, name: str) -> bool:
+    return query.get(name) == "true"
+
+
+class Api:
+    def __init__(self, http: HttpClient) -> None:
+        self._http = http
+        self._kinds = Kinds(http)
+        self._sources = Sources()
+        self.documents: dict[str, Callable[[Query], Awaitable[object]]] = {
+            "cluster": self._cluster,
+            "kinds": self._list_kinds,
+            "overview": self._overview,
+            "problems": self._problems,
+            "table": self._table,
+            "object": self._object,
+            "why": self._why,
+        }
+        self.streams: dict[str, Callable[[Query], logs.Batches]] = {"logs": self._logs, "search": self._search}
+
+    async def close(self) -> None:
+        await self._sources.close()
+
+    async def _cluster(self, query: Query) -> Object:
+        """The page shows a banner while this fails."""
+        await self._http.request("GET", "/version", timeout_seconds=_STATUS_TIMEOUT_SECONDS)
+        return {"server": self._http.connection.servers[0], "namespace": self._http.connection.namespace}
+
+    async def _list_kinds(self, query: Query) -> list[Object]:
+        return [
+            {
+                "id": each.resource.group_resource,
+                "group": each.resource.group,
+                "kind": each.resource.kind,
+                "plural": each.resource.plural,
+                "namespaced": each.resource.namespaced,
+                "shortNames": each.short_names,
+            }
+            for each in await self._kinds.all()
+        ]
+
+    async def _overview(self, query: Query) -> Object:
+        return (await self._sources.get("overview", lambda: Overview(self._http), _OVERVIEW_IDLE_SECONDS)).to_json()
+
+    async def _problems(self, query: Query) -> Object:
+        namespace = _namespace(query)
+
+        async def fetch() -> Object:
+            report = (await diagnose_all(self._http, namespace)).to_dict()
+            return report | {"findings": report["findings"][:_FINDINGS_MAX]}
+
+        return (await self._sources.get(("problems", namespace), lambda: Polled(fetch, _DIAGNOSIS_SECONDS))).to_json()
+
+    async def _why(self, query: Query) -> Object:
+        kind, namespace, name = await self._subject(query)
+
+        async def fetch() -> Object:
+            return (await diagnose(self._http, kind.resource, name, namespace)).to_dict()
+
+        key = "why", kind.resource, namespace, name
+        return (await self._sources.get(key, lambda: Polled(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)).to_json()
+
+    async def _table(self, query: Query) -> Object:
+        offset, count = _number(query, "offset", 0), min(_number(query, "count", ROWS_MAX), ROWS_MAX)
+        ordering = Ordering(tuple(query.get("filter", "").split()), query.get("sort", ""), _flag(query, "descending"))
+        kind = await self._kinds.find(query.get("resource", ""))
+        selection = (
+            _namespace(query) if kind.resource.namespaced else "",
+            query.get("labels", ""),
+            query.get("fields", ""),
+        )
+        table = await self._sources.get((kind.resource, *selection), lambda: Table(self._http, kind, *selection))
+        return table.window(ordering, offset, count)
+
+    async def _subject(self, query: Query) -> tuple[Served, str, str]:
+        kind = await self._kinds.find(query.get("resource", ""))
+        namespace = path_segment("namespace", query.get("namespace", "")) if kind.resource.namespaced else ""
+        return kind, namespace, path_segment("name", query.get("name", ""))
+
+    async def _object(self, query: Query) -> Object:
+        kind, namespace, name = await self._subject(query)
+        item = await self._http.get(kind.resource, name, namespace)
+        owners = await objects.owners(self._http, self._kinds, item)
+        return objects.details(kind.resource, item, _flag(query, "reveal")) | {"owners": owners}
+
+    def _logs(self, query: Query) -> logs.Batches:
+        return logs.container_logs(
+            self._http,
+            path_segment("namespace", query.get("namespace", "")),
+            path_segment("name", query.get("name", "")),
+            query.get("container", ""),
+            previous=_flag(query, "previous"),
+            follow=_flag(query, "follow"),
+        )
+
+    def _search(self, query: Query) -> logs.Batches:
+        search = LogQuery(
+            namespace=_namespace(query),
+            label_selector=query.get("labels", ""),
+            workload=query.get("workload", ""),
+            node=query.get("node", ""),
+            system=_flag(query, "system"),
+            grep=query.get("grep", ""),
+            since=nanoseconds("since", query.get("since") or None),
+            tail=logs.TAIL_LINES,
+            follow=_flag(query, "follow"),
+        )
+        return logs.search_logs(self._http, search)

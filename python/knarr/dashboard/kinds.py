@@ -1,0 +1,54 @@
+"""The parts of the API's paths. Every path that the dashboard requests is built from a discovered resource and checked
+names, so no input leads to a subresource such as `exec` or `proxy`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+from knarr.client.discovery import Served, discover
+from knarr.client.errors import InputError, NotFound
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+
+_FRESH_SECONDS: Final = 5.0
+
+
+def path_segment(what: str, text: str) -> str:
+    """Kubernetes' rule for all names. Escaping is not enough: a server decodes `%2F` before it splits the path. Raises
+    InputError."""
+    if text in ("", ".", "..") or "/" in text or "%" in text:
+        raise InputError(f"{text!r} is not a valid {what}")
+    return text
+
+
+class Kinds:
+    """The preferred version of each resource that can be listed, by names such as `pods` and `deployments.apps`."""
+
+    def __init__(self, http: HttpClient) -> None:
+        self._http = http
+        self._kinds: dict[str, Served] = {}
+        self._discovered_at = float("-inf")
+        self._lock = asyncio.Lock()
+
+    async def all(self) -> list[Served]:
+        async with self._lock:
+            if time.monotonic() - self._discovered_at > _FRESH_SECONDS:
+                served, _ = await discover(self._http)
+                listable = (each for each in served if each.preferred and "list" in each.verbs)
+                self._kinds = {each.resource.group_resource: each for each in listable}
+                self._discovered_at = time.monotonic()
+        return list(self._kinds.values())
+
+    async def find(self, name: str) -> Served:
+        if name not in self._kinds:
+            await self.all()
+        if name not in self._kinds:
+            raise NotFound(404, "NotFound", f"the server has no resource {name!r}")
+        return self._kinds[name]
+
+    async def of_reference(self, reference: Object) -> Resource | None:
+        group_kind = reference["apiVersion"].rpartition("/")[0], reference["kind"]
+        resources = (each.resource for each in self._kinds.values() or await self.all())
+        return next((each for each in resources if (each.group, each.kind) == group_kind), None)

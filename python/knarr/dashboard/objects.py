@@ -1,0 +1,97 @@
+"""What the page of one object shows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from knarr.client.errors import ApiError, InputError
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import containers, default_container, selector_of
+from knarr.codec import yaml_dump
+from knarr.dashboard.kinds import Kinds, path_segment
+
+HIDDEN: Final = "(hidden)"
+_OWNERS_MAX: Final = 8
+
+
+def is_secret(resource: Resource) -> bool:
+    return resource.group_resource == "secrets"
+
+
+def redacted(secret: Object) -> Object:
+    """All annotations are hidden too: kubectl and other tools keep a copy of the applied object in one."""
+
+    def hide(holder: Object, field: str) -> Object:
+        return holder | {field: dict.fromkeys(holder[field], HIDDEN)} if holder.get(field) else holder
+
+    return hide(secret, "data") | {"metadata": hide(secret["metadata"], "annotations")}
+
+
+def details(resource: Resource, item: Object, reveal: bool) -> Object:
+    """reveal: include the values of a Secret."""
+    if is_secret(resource) and not reveal:
+        item = redacted(item)
+    metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}
+    status = item.get("status")
+    conditions = status.get("conditions") if isinstance(status, dict) else None
+    is_pod = resource.group_resource == "pods"
+    return {
+        "metadata": metadata,
+        "yaml": yaml_dump(item | {"metadata": metadata}),
+        "conditions": [_condition(each) for each in conditions if isinstance(each, dict)]
+        if isinstance(conditions, list)
+        else [],
+        "secret": item.get("data") or {} if is_secret(resource) else None,
+        "revealed": reveal,
+        "node": item["spec"].get("nodeName", "") if is_pod else "",
+        "containers": list(_containers(item)) if is_pod else [],
+        "defaultContainer": default_container(item, None) if is_pod else "",
+        "podSelector": _pod_selector(resource, item),
+    }
+
+
+def _condition(condition: Object) -> Object:
+    """A custom resource may have anything in these fields."""
+    return {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
+
+
+def _containers(pod: Object) -> Iterator[Object]:
+    lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
+    statuses = {each["name"]: each for name in lists for each in (pod.get("status") or {}).get(name) or []}
+    for container in containers(pod):
+        status = statuses.get(container["name"], {})
+        state, about = next(iter((status.get("state") or {"waiting": {}}).items()))
+        yield {
+            "name": container["name"],
+            "image": container.get("image", ""),
+            "state": about.get("reason") or state.capitalize(),
+            "ready": bool(status.get("ready")),
+            "restarts": status.get("restartCount", 0),
+        }
+
+
+def _pod_selector(resource: Resource, item: Object) -> str:
+    if resource.group in ("", "apps", "batch"):
+        with suppress(InputError):
+            return selector_of(item)
+    return ""
+
+
+async def owners(http: HttpClient, kinds: Kinds, item: Object) -> list[Object]:
+    """The owners, their owners and so on. One that cannot be read is listed, but not followed."""
+    namespace = item["metadata"].get("namespace", "")
+    found: dict[str, Object] = {}
+    references = list(item["metadata"].get("ownerReferences") or [])
+    while references and len(found) < _OWNERS_MAX:
+        reference = references.pop(0)
+        if reference["uid"] in found:
+            continue
+        found[reference["uid"]] = {key: reference[key] for key in ("apiVersion", "kind", "name")}
+        if (resource := await kinds.of_reference(reference)) is not None:
+            with suppress(ApiError, InputError):
+                owner = await http.get(resource, path_segment("name", reference["name"]), namespace)
+                references += owner["metadata"].get("ownerReferences") or []
+    return list(found.values())

@@ -1,0 +1,179 @@
+"""The overview: masters, the health and load of every node, and the cluster's usage over time."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections import Counter, deque
+from collections.abc import Sequence
+from typing import Any, Final, NamedTuple
+
+from knarr._core import View, WatchStatus
+from knarr.client.errors import Forbidden, NotFound, of_status
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object, Resource
+from knarr.client.workloads import NODES, PODS
+from knarr.dashboard.mirror import Mirror
+from knarr.dashboard.sources import Polled, Throttled, error_json
+from knarr.kits.quantity import quantity
+
+_NODE_METRICS: Final = Resource("metrics.k8s.io", "v1beta1", "nodes", "NodeMetrics", namespaced=False)
+_ENDPOINT_SLICES: Final = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+_MASTERS_SECONDS: Final = 2.0
+_USAGE_SECONDS: Final = 10.0
+_SAMPLES_MAX: Final = 360
+_WARNINGS: Final = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable", "TasksFailing")
+_NODE_FIELDS: Final = (
+    "status.allocatable",
+    "spec.unschedulable",
+    *(f"status.conditions[type={name}].status" for name in ("Ready", *_WARNINGS)),
+)
+_POD_FIELDS: Final = ("spec.nodeName", "status.phase", "status.conditions[type=Ready].status")
+
+Usage = dict[str, tuple[float, float]]
+"""Cores and bytes, by node."""
+
+
+class _Row(NamedTuple):
+    """The type of a view's rows. They are longer than this: the view's fields follow."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+
+
+class _Projection:
+    """Some fields of every object of a kind, held by the core."""
+
+    def __init__(self, fields: Sequence[str]) -> None:
+        self._view = View(fields)
+        self._lens = self._view.lens(_Row, fields)
+
+    def __len__(self) -> int:
+        return len(self._view)
+
+    def begin(self) -> None:
+        self._view.begin()
+
+    def page(self, body: bytes) -> tuple[str, str]:
+        return self._view.page(body)
+
+    def finish(self, resource_version: str) -> None:
+        self._view.finish(resource_version)
+
+    def reset(self) -> None:
+        self._view.reset()
+
+    def chunk(self, body: bytes) -> str:
+        try:
+            return self._view.chunk(body)
+        except WatchStatus as status:
+            raise of_status(json.loads(status.args[0])) from None
+
+    def rows(self) -> list[Any]:
+        return self._lens.all()
+
+
+async def masters(http: HttpClient) -> list[Object]:
+    """knarr's masters. Other servers, and users who may not ask that, get the addresses of the API servers."""
+    try:
+        group = await http.call("GET", "/knarr/v1/members")
+    except (NotFound, Forbidden):
+        endpoints = (await http.get(_ENDPOINT_SLICES, "kubernetes", "default")).get("endpoints") or []
+        return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
+    return [
+        {
+            "name": each["name"],
+            "address": each["address"].rpartition(":")[0],
+            "role": "leader" if each["leads"] else "follower" if each["voter"] else "learner",
+            # a follower hears only from the leader
+            "responding": each["heard"] or (False if group["standing"]["leads"] else None),
+            "lag": each["lag"],
+        }
+        for each in group["members"]
+    ]
+
+
+def node_state(unschedulable: bool | None, ready: str | None, warnings: Sequence[str | None]) -> str:
+    if ready != "True":
+        return "NotReady"
+    if "True" in warnings:
+        return _WARNINGS[warnings.index("True")]
+    return "Cordoned" if unschedulable else "Ready"
+
+
+def pod_state(phase: str | None, ready: str | None) -> str:
+    """The phase, but a pod in a crash loop does not count as Running."""
+    return "NotReady" if phase == "Running" and ready != "True" else phase or "Pending"
+
+
+def _amount(resources: Object | None, name: str) -> float:
+    return float(quantity((resources or {}).get(name, 0)))
+
+
+def _percent(used: float | None, available: float) -> int | None:
+    return None if used is None or available <= 0 else round(100 * used / available)
+
+
+class Overview:
+    def __init__(self, http: HttpClient) -> None:
+        self._http = http
+        self._nodes, self._pods = _Projection(_NODE_FIELDS), _Projection(_POD_FIELDS)
+        self._node_mirror, self._pod_mirror = Mirror(http, NODES, self._nodes), Mirror(http, PODS, self._pods)
+        self._masters = Polled(lambda: masters(http), _MASTERS_SECONDS, cheap=True)
+        self._usage = Polled(self._read_usage, _USAGE_SECONDS)
+        self._samples: deque[tuple[int, float, float]] = deque(maxlen=_SAMPLES_MAX)
+        self._summary: Throttled[Object] = Throttled()
+        self.ready = self._node_mirror.ready
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._masters.run())
+            tasks.create_task(self._node_mirror.run())
+            await self.ready.wait()  # the map comes first: in a large cluster, the rest keeps the server busy
+            tasks.create_task(self._pod_mirror.run())
+            await self._pod_mirror.ready.wait()
+            tasks.create_task(self._usage.run())
+
+    async def _read_usage(self) -> Usage:
+        items = (await self._http.list(_NODE_METRICS))["items"]
+        usage = {
+            each["metadata"]["name"]: (_amount(each["usage"], "cpu"), _amount(each["usage"], "memory"))
+            for each in items
+        }
+        if usage:
+            cores, memory = map(sum, zip(*usage.values(), strict=True))
+            self._samples.append((round(time.time()), cores, memory))
+        return usage
+
+    def to_json(self) -> Object:
+        summary = self._summary.get((self._node_mirror.complete, self._pod_mirror.complete), self._summarize)
+        return {
+            "masters": self._masters.to_json(),
+            "nodes": summary["nodes"] | self._node_mirror.state(),
+            "pods": {"phases": summary["phases"]} | self._pod_mirror.state(),
+            "usage": {"samples": list(self._samples), "error": error_json(self._usage.error)} | summary["allocatable"],
+        }
+
+    def _summarize(self) -> Object:
+        """The nodes are columns, which are short in JSON. Loads are percentages of what is allocatable."""
+        pods = [(node, pod_state(phase, ready)) for _, _, _, _, node, phase, ready in self._pods.rows()]
+        active = Counter(node for node, phase in pods if phase not in ("Succeeded", "Failed"))
+        usage = self._usage.value or {}
+        nodes: dict[str, list[Any]] = {"names": [], "states": [], "cpu": [], "memory": [], "pods": []}
+        cores = memory = 0.0
+        rows = sorted(self._nodes.rows(), key=lambda row: (len(row[1]), row[1]))  # node-2 before node-10
+        for _, name, _, _, allocatable, unschedulable, ready, *warnings in rows:
+            node_cores, node_memory = _amount(allocatable, "cpu"), _amount(allocatable, "memory")
+            cores, memory = cores + node_cores, memory + node_memory
+            used_cores, used_memory = usage.get(name, (None, None))
+            used_slots = active[name] if self._pod_mirror.complete else None
+            nodes["names"].append(name)
+            nodes["states"].append(node_state(unschedulable, ready, warnings))
+            nodes["cpu"].append(_percent(used_cores, node_cores))
+            nodes["memory"].append(_percent(used_memory, node_memory))
+            nodes["pods"].append(_percent(used_slots, _amount(allocatable, "pods")))
+        phases = Counter(phase for _, phase in pods)
+        return {"nodes": nodes, "phases": phases, "allocatable": {"cores": cores, "bytes": memory}}

@@ -1,0 +1,117 @@
+"""The HTTP server on loopback, and its checks.
+
+Other users of the machine and other pages in the browser can reach loopback too. So a request must name this server in
+`Host` (against DNS rebinding) and come from no other origin, and only the page's own files are served without the
+token. The token is sent in a header, not a cookie: a browser sends cookies to every port of a host.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import re
+import secrets
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from aiohttp import web
+
+from knarr.client.errors import ApiError, InputError
+from knarr.client.http import HttpClient
+from knarr.dashboard.api import Api
+from knarr.dashboard.logs import Batches
+from knarr.dashboard.sources import error_json
+
+ADDRESS: Final = "127.0.0.1"
+# any port, because a tunnel of ssh may have another one
+_HOST: Final = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:\d{1,5})?")
+_STATIC: Final = Path(__file__).with_name("static")
+_FILES: Final = {
+    "/": ("index.html", "text/html"),
+    "/app.js": ("app.js", "text/javascript"),
+    "/app.css": ("app.css", "text/css"),
+    "/icon.svg": ("icon.svg", "image/svg+xml"),
+    "/LICENSES.txt": ("LICENSES.txt", "text/plain"),
+}
+_HEADERS: Final = {
+    "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'; trusted-types 'none'",
+    "Cache-Control": "no-store",
+    "Cross-Origin-Opener-Policy": "same-origin",
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "no-referrer",
+    "X-Content-Type-Options": "nosniff",
+}
+
+
+def _error(status: int, message: str, code: int | None = None) -> web.Response:
+    """code: that of the API server's response, or 0 if there was none."""
+    body = {"code": status if code is None else code, "message": message}
+    return web.json_response(body, status=status, headers=_HEADERS)
+
+
+async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamResponse:
+    host = request.headers.get("Host", "")
+    if not _HOST.fullmatch(host):
+        return _error(403, f"the host must be {ADDRESS} or localhost")
+    if request.headers.get("Origin", f"http://{host}") != f"http://{host}":
+        return _error(403, "requests from other origins are rejected")
+    if request.method != "GET":
+        return _error(405, "the dashboard is read-only")
+    if request.path in _FILES:
+        name, content_type = _FILES[request.path]
+        body = (_STATIC / name).read_bytes()
+        return web.Response(body=body, content_type=content_type, charset="utf-8", headers=_HEADERS)
+    given = request.headers.get("Authorization", "").encode(errors="replace")
+    if not hmac.compare_digest(given, f"Bearer {token}".encode()):
+        return _error(401, "the token is missing or wrong")
+    route = request.path.removeprefix("/data/")
+    try:
+        if route in api.documents:
+            return web.json_response(await api.documents[route](request.query), headers=_HEADERS)
+        if route in api.streams:
+            return await _stream(request, api.streams[route](request.query))
+    except InputError as error:
+        return _error(400, str(error))
+    except ApiError as error:
+        return _error(502, str(error), error.code)
+    return _error(404, "there is no such route")
+
+
+async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamResponse:
+    """JSON lines. An error is the last of them."""
+    response = web.StreamResponse(headers=_HEADERS | {"Content-Type": "application/x-ndjson"})
+
+    async def send(records: list[dict[str, object]]) -> None:
+        await response.write("".join(f"{json.dumps(each)}\n" for each in records).encode())
+
+    with suppress(ConnectionError):  # the page has gone
+        await response.prepare(request)
+        try:
+            async with aclosing(batches):
+                async for batch in batches:
+                    await send(batch)
+        except InputError as error:
+            await send([{"error": {"code": 400, "message": str(error)}}])
+        except ApiError as error:
+            await send([{"error": error_json(error)}])
+    return response
+
+
+@asynccontextmanager
+async def serve(http: HttpClient, port: int) -> AsyncIterator[str]:
+    """Serves the dashboard, and yields its URL with a new token. port 0: any free one. Raises OSError."""
+    api, token = Api(http), secrets.token_urlsafe(32)
+    server = web.Server(partial(_handle, api, token), access_log=None, handler_cancellation=True)
+    runner = web.ServerRunner(server, shutdown_timeout=0.1)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(api.close)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, ADDRESS, port).start()
+        # A browser does not send the fragment to the server, and the page removes it from the address bar.
+        yield f"http://{ADDRESS}:{runner.addresses[0][1]}/#token={token}"

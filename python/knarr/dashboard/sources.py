@@ -1,0 +1,116 @@
+"""Data that is kept current in the background for as long as a page asks for it."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Hashable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Final, Generic, Protocol, TypeVar, cast
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.kits.tasks import TaskSet
+
+T = TypeVar("T")
+
+SOURCES_MAX: Final = 24
+_COST_FACTOR: Final = 10  # repeated work takes at most about a tenth of the time
+_FIRST_DATA_SECONDS: Final = 0.5  # how long a request waits for a new source
+
+
+class Source(Protocol):
+    """ready: set when there is something to show, which may be an error."""
+
+    ready: asyncio.Event
+
+    async def run(self) -> None: ...
+
+
+S = TypeVar("S", bound=Source)
+
+
+def error_json(error: ApiError | None) -> Object | None:
+    return None if error is None else {"code": error.code, "message": str(error)}
+
+
+@dataclass
+class _Running:
+    source: Source
+    task: asyncio.Task[None]
+    expiry: asyncio.TimerHandle
+
+
+class Sources:
+    """Starts a source at its first use. Stops it when it has been idle, or is the least recently used of too many."""
+
+    def __init__(self) -> None:
+        self._running: dict[Hashable, _Running] = {}
+        self._tasks = TaskSet("dashboard")
+
+    async def get(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
+        expiry = asyncio.get_running_loop().call_later(idle_seconds, self._stop, key)
+        if (running := self._running.pop(key, None)) is None:
+            source = create()
+            running = _Running(source, self._tasks.supervise(str(key), source.run), expiry)
+        else:
+            running.expiry.cancel()
+            running.expiry = expiry
+        self._running[key] = running
+        if len(self._running) > SOURCES_MAX:
+            self._stop(next(iter(self._running)))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_FIRST_DATA_SECONDS):
+                await running.source.ready.wait()
+        return cast(S, running.source)
+
+    def _stop(self, key: Hashable) -> None:
+        running = self._running.pop(key)
+        running.expiry.cancel()
+        running.task.cancel()
+
+    async def close(self) -> None:
+        for key in list(self._running):
+            self._stop(key)
+        await self._tasks.close()
+
+
+class Polled(Generic[T]):
+    """The latest result of a request that is repeated every `seconds`, or less often if it is slow.
+    cheap: a slow response does not mean that the server has much work with it."""
+
+    def __init__(self, fetch: Callable[[], Awaitable[T]], seconds: float, *, cheap: bool = False) -> None:
+        self.ready = asyncio.Event()
+        self.value: T | None = None
+        self.error: ApiError | None = None
+        self._fetch, self._seconds, self._cheap = fetch, seconds, cheap
+
+    async def run(self) -> None:
+        while True:
+            began = time.monotonic()
+            try:
+                self.value, self.error = await self._fetch(), None
+            except ApiError as error:
+                self.value, self.error = None, error
+            self.ready.set()
+            factor = 0 if self._cheap else 1 if self.error else _COST_FACTOR  # a timeout must not cause a long pause
+            await asyncio.sleep(max(self._seconds, (time.monotonic() - began) * factor))
+
+    def to_json(self) -> dict[str, Any]:
+        return {"value": self.value, "error": error_json(self.error)}
+
+
+class Throttled(Generic[T]):
+    """A computed value. For the same key it is reused for a time in proportion to its cost, so a small cluster always
+    gets a current one."""
+
+    def __init__(self) -> None:
+        self._last: tuple[Hashable, float, T] | None = None
+
+    def get(self, key: Hashable, compute: Callable[[], T]) -> T:
+        if self._last is None or self._last[0] != key or self._last[1] <= time.monotonic():
+            began = time.thread_time()
+            value = compute()
+            self._last = key, time.monotonic() + (time.thread_time() - began) * _COST_FACTOR, value
+        return self._last[2]

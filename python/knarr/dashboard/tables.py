@@ -1,0 +1,190 @@
+"""The rows of one kind, with the columns that the server computes for `kubectl get`. They are filtered and sorted here,
+and the page gets a window of them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import sys
+from dataclasses import dataclass
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from knarr.client.discovery import Served
+from knarr.client.errors import of_status
+from knarr.client.http import HttpClient
+from knarr.client.protocol import Object
+from knarr.dashboard.mirror import Mirror
+from knarr.dashboard.sources import Throttled
+from knarr.kits.quantity import quantity
+
+_TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
+_PLAIN_COLUMNS: Final = [{"name": "Name"}, {"name": "Age"}]  # for an aggregated API that serves no tables
+_CELL_CHARACTERS_MAX: Final = 1000
+_UNIT_SECONDS: Final = {"y": 365 * 86400, "d": 86400, "h": 3600, "m": 60, "s": 1}
+_DURATION: Final = re.compile(r"(\d+)([ydhms])", re.ASCII)
+_DURATION_COLUMNS: Final = ("Last Seen", "First Seen", "Last Schedule", "Duration")
+_DIGITS: Final = re.compile(r"\d+", re.ASCII)
+
+Key = tuple[str, str]
+
+
+class Row(NamedTuple):
+    """text: the namespace and all cells in lower case, for filters."""
+
+    created: str
+    cells: tuple[str, ...]
+    text: str
+
+
+@dataclass(frozen=True)
+class Ordering:
+    """words: a row must contain each of them, and none of those that begin with `!`. sort: the name of a column."""
+
+    words: tuple[str, ...] = ()
+    sort: str = ""
+    descending: bool = False
+
+
+class Rows:
+    """An informer's sink for Table responses. ready: set when the first page has arrived."""
+
+    def __init__(self) -> None:
+        self.ready = asyncio.Event()
+        self.columns: list[Object] = []
+        self.version = 0
+        self._rows: dict[Key, Row] = {}
+        self._unseen: set[Key] = set()
+        self._rest = b""
+        self._order: Throttled[list[Key]] = Throttled()
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def begin(self) -> None:
+        self._unseen = set(self._rows)
+
+    def page(self, body: bytes) -> tuple[str, str]:
+        table = json.loads(body)
+        self._put(table, table.get("items") or [])
+        self.ready.set()
+        metadata = table.get("metadata") or {}
+        return metadata.get("resourceVersion") or "", metadata.get("continue") or ""
+
+    def finish(self, resource_version: str) -> None:
+        for key in self._unseen:
+            del self._rows[key]
+        self._unseen = set()
+        self.version += 1
+
+    def reset(self) -> None:
+        self._rest = b""
+
+    def chunk(self, body: bytes) -> str:
+        *lines, self._rest = (self._rest + body).split(b"\n")
+        revision = ""
+        for event in map(json.loads, filter(None, lines)):
+            item = event["object"]
+            if event["type"] == "ERROR":
+                raise of_status(item)
+            revision = item["metadata"].get("resourceVersion") or revision
+            if event["type"] != "BOOKMARK":
+                self._put(item, [item], deleted=event["type"] == "DELETED")
+        return revision
+
+    def _put(self, table: Object, items: list[Object], deleted: bool = False) -> None:
+        """items: the objects, in case the response is no Table."""
+        if table.get("kind") == "Table" and table.get("apiVersion", "").startswith("meta.k8s.io/"):
+            self.columns = table.get("columnDefinitions") or self.columns
+            rows = table.get("rows") or []
+        else:
+            self.columns = _PLAIN_COLUMNS
+            rows = [{"object": item, "cells": [item["metadata"]["name"], ""]} for item in items]
+        for row in rows:
+            metadata = row["object"]["metadata"]
+            key = sys.intern(metadata.get("namespace", "")), metadata.get("name", "")
+            self._unseen.discard(key)
+            if deleted:
+                self._rows.pop(key, None)
+                continue
+            cells = tuple(map(_cell, row["cells"]))
+            text = "\n".join((*key, *cells)).lower()
+            self._rows[key] = Row(sys.intern(metadata.get("creationTimestamp") or ""), cells, text)
+
+    def window(self, ordering: Ordering, offset: int, count: int) -> Object:
+        keys = self._order.get((ordering, self.version), lambda: self._ordered(ordering))
+        found = ((key, self._rows.get(key)) for key in keys[offset : offset + count])
+        return {
+            "columns": [{"name": each["name"], "wide": bool(each.get("priority"))} for each in self.columns],
+            "total": len(self._rows),
+            "matching": len(keys),
+            "offset": offset,
+            "rows": [
+                {"namespace": namespace, "name": name, "created": row.created, "cells": row.cells}
+                for (namespace, name), row in found
+                if row is not None
+            ],
+        }
+
+    def _ordered(self, ordering: Ordering) -> list[Key]:
+        rows = self._rows
+        keys = list(rows)
+        for word in map(str.lower, ordering.words):
+            excluded, part = word.startswith("!"), word.removeprefix("!")
+            keys = [key for key in keys if (part in rows[key].text) != excluded] if part else keys
+        keys.sort()
+        index = next((at for at, column in enumerate(self.columns) if column["name"] == ordering.sort), None)
+        if ordering.sort == "Age":
+            keys.sort(key=lambda key: rows[key].created, reverse=True)
+        elif index is not None:
+            is_duration = self.columns[index].get("type") == "date" or ordering.sort in _DURATION_COLUMNS
+            rank = _duration_rank if is_duration else _rank
+            keys.sort(key=lambda key: rank("".join(rows[key].cells[index : index + 1])))
+        return keys[::-1] if ordering.descending else keys
+
+
+def _cell(value: object) -> str:
+    text = value if isinstance(value, str) else "" if value is None else json.dumps(value)
+    return sys.intern(text[:_CELL_CHARACTERS_MAX])
+
+
+@lru_cache(maxsize=4096)
+def _rank(cell: str) -> tuple[float, str]:
+    """Cells that begin with a number or a quantity by its value, then the others, with `node-2` before `node-10`."""
+    padded = _DIGITS.sub(lambda digits: digits[0].zfill(12), cell.lower())
+    try:
+        return float(quantity(cell.partition(" ")[0])) if cell[:1] in "-0123456789" else float("inf"), padded
+    except ValueError:
+        return float("inf"), padded
+
+
+@lru_cache(maxsize=4096)
+def _duration_rank(cell: str) -> tuple[float, str]:
+    parts = _DURATION.findall(cell.partition(" ")[0])
+    return sum(int(number) * _UNIT_SECONDS[unit] for number, unit in parts) if parts else float("inf"), cell
+
+
+class Table:
+    """A live table. labels, fields: selectors, which the server applies."""
+
+    def __init__(self, http: HttpClient, kind: Served, namespace: str, labels: str, fields: str) -> None:
+        self._rows = Rows()
+        self._mirror = Mirror(
+            http,
+            kind.resource,
+            self._rows,
+            watchable="watch" in kind.verbs,
+            refresh=True,
+            namespace=namespace,
+            label_selector=labels,
+            field_selector=fields,
+            accept=_TABLE,
+        )
+        self.ready = self._rows.ready = self._mirror.ready
+
+    async def run(self) -> None:
+        await self._mirror.run()
+
+    def window(self, ordering: Ordering, offset: int, count: int) -> Object:
+        return self._rows.window(ordering, offset, count) | self._mirror.state()

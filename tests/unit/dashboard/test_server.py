@@ -1,0 +1,297 @@
+"""Goal: the dashboard's server responds only to its own page, only reads, and shows no more than the user may see.
+Method: HTTP requests to it, with a control plane in this process. tests/dashboard has the tests in a browser."""
+
+import asyncio
+import json
+import re
+import socket
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+import aiohttp
+import pytest
+from clusters import KNARR, run
+from knarr import Cluster
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import load_kubeconfig
+from knarr.client.looping import Looping
+from knarr.dashboard import mirror, overview, sources
+from knarr.dashboard.server import serve
+from polling import until
+
+ROUTES = ("cluster", "kinds", "overview", "problems", "table", "object", "why", "logs", "search")
+RBAC = "rbac.authorization.k8s.io"
+
+
+def make(kind, name, api_version="v1", metadata=(), **fields):
+    return {"apiVersion": api_version, "kind": kind, "metadata": {"name": name, **dict(metadata)}, **fields}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(controllers=()) as made:
+        made.add_nodes(2, cpu=2, pods=10)
+        spec = {"nodeName": "node-1", "containers": [{"name": "c", "image": "web:1"}]}
+        made.client.create(make("Pod", "web", metadata={"annotations": {"knarr.dev/cpu": "500m"}}, spec=spec))
+        made.client.wait("pod/web", "condition=Ready", timeout=120)
+        yield made
+
+
+class Recording(Looping):
+    """requests: the method and path of all that the dashboard sends to the API server."""
+
+    def __init__(self):
+        super().__init__()
+        self.requests = []
+
+    async def do(self, method, /, *arguments, **options):
+        if method.__name__ != "next":
+            self.requests.append(arguments[:2] if method.__name__ == "request" else (method.__name__, arguments[0]))
+        return await super().do(method, *arguments, **options)
+
+
+@dataclass
+class Dashboard:
+    session: aiohttp.ClientSession
+    origin: str
+    token: str
+    requests: list
+
+    async def send(self, path, method="GET", params=None, **headers):
+        headers = {
+            name: value for name, value in ({"Authorization": f"Bearer {self.token}"} | headers).items() if value
+        }
+        async with self.session.request(method, self.origin + path, params=params, headers=headers) as response:
+            return response.status, await response.text(), response.headers
+
+    async def get(self, route, **params):
+        return json.loads((await self.send(f"/data/{route}", params=params))[1])
+
+    async def names(self, resource, **params):
+        return [row["name"] for row in (await self.get("table", resource=resource, **params))["rows"]]
+
+
+@asynccontextmanager
+async def started(cluster, user=""):
+    connection, wire = load_kubeconfig(cluster.kubeconfig), Recording()
+    connection = connection.with_headers(Impersonate_User=user) if user else connection
+    async with HttpClient(connection, wire=wire) as http, serve(http, 0) as url, aiohttp.ClientSession() as session:
+        yield Dashboard(session, *url.split("/#token="), wire.requests)
+
+
+@pytest.fixture
+async def dashboard(cluster):
+    async with started(cluster) as made:
+        yield made
+
+
+async def test_every_route_needs_the_token(dashboard):
+    for route in ROUTES:
+        for wrong in ("", "Bearer ", f"Bearer {dashboard.token[:-1]}", dashboard.token, "Bearer é"):
+            assert (await dashboard.send(f"/data/{route}", Authorization=wrong))[0] == 401
+    assert not dashboard.requests
+
+
+async def test_each_start_has_its_own_token(cluster, dashboard):
+    async with started(cluster) as other:
+        assert (await dashboard.send("/data/cluster", Authorization=f"Bearer {other.token}"))[0] == 401
+
+
+async def test_other_hosts_and_origins_are_rejected_even_with_the_token(dashboard):
+    for path in ("/", "/data/cluster"):
+        for host in ("example.com", "127.0.0.1.example.com", "localhost:80@example.com"):
+            assert (await dashboard.send(path, Host=host))[0] == 403
+        for origin in ("http://example.com", "http://127.0.0.1:1", "null"):
+            assert (await dashboard.send(path, Origin=origin))[0] == 403
+        assert (await dashboard.send(path, Origin=dashboard.origin))[0] == 200
+        assert (await dashboard.send(path, Host="localhost:9000", Origin="http://localhost:9000"))[0] == 200
+
+
+async def test_the_page_is_served_without_the_token_and_may_load_only_from_its_own_origin(dashboard):
+    status, page, headers = await dashboard.send("/", Authorization="")
+    assert status == 200 and dashboard.token not in page
+    policy = dict(each.split(" ", 1) for each in headers["Content-Security-Policy"].split("; "))
+    assert policy["default-src"] == policy["frame-ancestors"] == "'none'"
+    assert {value for name, value in policy.items() if name.endswith("-src")} == {"'none'", "'self'"}
+    for name in [*re.findall(r'(?:src|href)="([^"]+)"', page), "LICENSES.txt"]:
+        assert (await dashboard.send(f"/{name}", Authorization=""))[0] == 200
+
+
+async def test_other_methods_and_the_paths_of_the_api_are_not_passed_on(dashboard):
+    for method in ("POST", "PUT", "PATCH", "DELETE", "OPTIONS"):
+        assert (await dashboard.send("/data/object", method))[0] == 405
+    for path in ("/api/v1/pods", "/data/api/v1/pods", "/server.py"):
+        assert (await dashboard.send(path))[0] == 404
+    assert not dashboard.requests
+
+
+@pytest.mark.parametrize("route", ["object", "why", "logs"])
+async def test_no_name_leads_to_a_subresource(dashboard, route):
+    pod = {"resource": "pods", "namespace": "default", "name": "web"}
+    names = ["web/exec", "web/attach", "web/portforward", "web/proxy", "web%2Fexec", "..", ""]
+    for change in [*({"name": name} for name in names), {"namespace": "default/pods/web/proxy"}]:
+        assert (await dashboard.get(route, **pod | change))["code"] == 400
+    assert {path for _, path in dashboard.requests} <= {"/api", "/apis"}
+
+
+async def test_only_discovered_resources_can_be_named(dashboard):
+    for resource in ("pods/exec", "nodes/node-1/proxy", "tokenreviews.authentication.k8s.io"):
+        for route in ("table", "object"):
+            assert (await dashboard.get(route, resource=resource, namespace="default", name="web"))["code"] == 404
+
+
+async def test_every_kind_has_a_table_and_all_routes_only_read(dashboard):
+    async def complete(kind):
+        table = await dashboard.get("table", resource=kind["id"])
+        assert table["error"] is None, kind
+        return table["complete"] and table["columns"]
+
+    async def diagnosed(route, **params):
+        return (await dashboard.get(route, **params))["value"]
+
+    kinds = await dashboard.get("kinds")
+    assert {"pods", "leases.coordination.k8s.io", "nodes.metrics.k8s.io"} <= {kind["id"] for kind in kinds}
+    for kind in kinds:
+        await until(lambda kind=kind: complete(kind))
+    pod = {"resource": "pods", "namespace": "default", "name": "web"}
+    for route in ROUTES:
+        assert (await dashboard.send(f"/data/{route}", params=pod))[0] == 200, route
+    assert (await until(lambda: diagnosed("why", **pod)))["status"] == "healthy"
+    await until(lambda: diagnosed("problems"))
+    assert {method for method, _ in dashboard.requests} == {"GET", "stream"}
+    assert not [path for _, path in dashboard.requests if re.search("/(exec|attach|portforward|proxy)", path)]
+
+
+async def test_a_secret_is_hidden_with_its_copies_until_asked_for(cluster, dashboard):
+    copies = {"kubectl.kubernetes.io/last-applied-configuration": '{"stringData":{"key":"hunter2"}}', "x": "hunter2"}
+    cluster.client.create(make("Secret", "db", metadata={"annotations": copies}, stringData={"key": "hunter2"}))
+    secret = {"resource": "secrets", "namespace": "default", "name": "db"}
+    await until(lambda: dashboard.names("secrets", filter="db"))
+    for route in ("object", "table", "why"):
+        text = json.dumps(await dashboard.get(route, **secret))
+        assert "hunter2" not in text and "aHVudGVyMg" not in text
+    assert (await dashboard.get("object", **secret))["secret"] == {"key": "(hidden)"}
+    revealed = await dashboard.get("object", **secret, reveal="true")
+    assert (revealed["secret"], revealed["metadata"]["annotations"]) == ({"key": "aHVudGVyMg=="}, copies)
+
+
+async def test_owners_are_followed_upwards_and_a_cycle_ends(cluster, dashboard):
+    def owned_by(item):
+        return {
+            "ownerReferences": [
+                {"apiVersion": "v1", "kind": "ConfigMap", **{k: item.metadata[k] for k in ("name", "uid")}}
+            ]
+        }
+
+    top = cluster.client.create(make("ConfigMap", "top"))
+    middle = cluster.client.create(make("ConfigMap", "middle", metadata=owned_by(top)))
+    cluster.client.create(make("ConfigMap", "bottom", metadata=owned_by(middle)))
+    cluster.client.patch("configmap/top", {"metadata": owned_by(middle)})
+    details = await dashboard.get("object", resource="configmaps", namespace="default", name="bottom")
+    assert [owner["name"] for owner in details["owners"]] == ["middle", "top"]
+
+
+async def test_an_owner_reference_does_not_lead_to_a_subresource(cluster, dashboard):
+    owner = {"apiVersion": "v1", "kind": "Pod", "name": "web/proxy", "uid": "1", "controller": True}
+    spec = {"containers": [{"name": "c", "image": "web:1"}], "schedulingGates": [{"name": "never"}]}
+    pod = cluster.client.create(make("Pod", "owned", metadata={"ownerReferences": [owner]}, spec=spec))
+    subject = {"resource": "pods", "namespace": "default", "name": "owned"}
+
+    async def diagnosed():
+        return [(await dashboard.get(route, **subject))["value"] for route in ("why", "problems")].count(None) == 0
+
+    try:
+        assert (await dashboard.get("object", **subject))["owners"][0]["name"] == "web/proxy"
+        await until(diagnosed)
+    finally:
+        cluster.client.delete(pod)
+    assert not [path for _, path in dashboard.requests if "proxy" in path]
+
+
+async def test_the_overview_has_the_load_of_each_node(dashboard):
+    async def check():
+        found = await dashboard.get("overview")
+        nodes = [found["nodes"][name] for name in ("names", "states", "cpu", "pods")]
+        assert nodes == [["node-1", "node-2"], ["Ready", "Ready"], [25, 0], [10, 0]]
+        assert (found["pods"]["phases"], found["usage"]["cores"]) == ({"Running": 1}, 4)
+        assert found["usage"]["samples"][-1][1:] == [0.5, 8 << 20]
+        return [master["role"] for master in found["masters"]["value"] or ()] == ["leader"]
+
+    await until(check)
+
+
+def test_the_worst_state_of_a_node_counts():
+    assert overview.node_state(True, "Unknown", ["True"]) == overview.node_state(None, None, []) == "NotReady"
+    assert overview.node_state(True, "True", ["False", "True"]) == "DiskPressure"
+    assert overview.node_state(True, "True", ["False", None]) == "Cordoned"
+
+
+def test_a_running_pod_that_is_not_ready_is_counted_apart():
+    states = [overview.pod_state(*each) for each in (("Running", "True"), ("Running", "False"), ("Succeeded", "False"))]
+    assert states == ["Running", "NotReady", "Succeeded"]
+
+
+async def test_a_user_who_cannot_watch_sees_changes_until_the_right_to_list_is_revoked(cluster, monkeypatch):
+    monkeypatch.setattr(mirror, "_POLL_SECONDS", 0.05)
+    rules = [{"apiGroups": [""], "resources": ["configmaps"], "verbs": ["list"]}]
+    cluster.client.create(make("Role", "lister", f"{RBAC}/v1", rules=rules))
+    grant = {
+        "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": "lister"},
+        "subjects": [{"kind": "User", "name": "u"}],
+    }
+    binding = cluster.client.create(make("RoleBinding", "lister", f"{RBAC}/v1", **grant))
+    async with started(cluster, "u") as dashboard:
+        select = {"namespace": "default", "labels": "polled"}
+        for name in ("first", "second"):
+            cluster.client.create(make("ConfigMap", name, metadata={"labels": {"polled": ""}}))
+            await until(lambda name=name: dashboard.names("configmaps", filter=name, **select))
+        cluster.client.delete(binding)
+
+        async def revoked():
+            table = await dashboard.get("table", resource="configmaps", **select)
+            return table["error"] and (table["error"]["code"], table["rows"]) == (403, [])
+
+        await until(revoked)
+
+
+async def test_wrong_input_gets_a_message(dashboard):
+    assert "offset must be a number" in (await dashboard.get("table", resource="pods", offset="-1"))["message"]
+    assert "since must be" in (await dashboard.get("search", since="yesterday"))["message"]
+    assert "invalid pattern" in (await dashboard.get("search", grep="("))["error"]["message"]
+
+    async def rejected():
+        return (await dashboard.get("table", resource="pods", labels="a in"))["error"]
+
+    assert (await until(rejected))["code"] == 400
+
+
+async def test_sources_stop_when_they_are_idle_or_too_many():
+    running = set()
+
+    class Source:
+        def __init__(self):
+            self.ready = asyncio.Event()
+
+        async def run(self):
+            running.add(self)
+            self.ready.set()
+            try:
+                await asyncio.Event().wait()
+            finally:
+                running.remove(self)
+
+    pool = sources.Sources()
+    await pool.get("idle", Source, idle_seconds=0.01)
+    await until(lambda: not running)
+    made = [await pool.get(key, Source, idle_seconds=900) for key in range(sources.SOURCES_MAX + 1)]
+    await until(lambda: running == set(made[1:]))
+    await pool.close()
+    assert not running
+
+
+def test_the_command_reports_a_port_in_use_and_a_missing_kubeconfig(cluster, tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        done = run(KNARR, "dashboard", "--kubeconfig", cluster.kubeconfig, "--port", str(taken.getsockname()[1]))
+    assert done.code == 1 and "Address already in use" in done.err and "--port" in done.err
+    done = run(KNARR, "dashboard", "--kubeconfig", tmp_path / "missing")
+    assert done.code == 1 and "no such file" in done.err
