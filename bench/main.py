@@ -30,6 +30,7 @@ PARTS = {
     "kubectl": "bench.kubectl.compare:measure",
     "dashboard": "bench.dashboard:measure",
     "job": "bench.job:measure",
+    "why": "bench.why:measure",
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",
     "scaling": "bench.limits.scaling:measure",

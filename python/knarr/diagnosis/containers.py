@@ -14,7 +14,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.codec import json_dumps
 from knarr.diagnosis import references
-from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry
+from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
 from knarr.diagnosis.objects import SECRETS, at, explanation, name_of, namespace_of, seconds_of
 from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
@@ -191,7 +191,8 @@ async def _out_of_memory(container: Container, severity: Severity, history: str)
 async def _stopped_by_node(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
     """Only Events tell this from a crash. A node drops most repeated ones, so an earlier Event counts as well if the
     exit code fits."""
-    if not any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle")):
+    can_fail = any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle"))
+    if not can_fail and ended["exitCode"] not in _STOPPED_CODES:
         return None
     events = await container.events()
     for event in events:
@@ -201,20 +202,37 @@ async def _stopped_by_node(container: Container, ended: Object, severity: Severi
             text = f"{container} was stopped because its postStart hook failed"
             hint = "correct lifecycle.postStart"
             return await container.cause(severity, "HookFailed", text, event.message, history, hint=hint)
-        if event.reason == "Killing" and (match := re.search(r"failed (liveness|startup) probe", event.message)):
-            probe = match[1]
-            text = f"{container} was stopped because its {probe} probe failed"
+        if event.reason == "Killing" and (probe := _fatal_probe(container, event, events)):
+            text = f"{container} was stopped after its {probe} probe failed"
             hint = "correct the probe or the application; if it starts slowly, "
             hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
             evidence = _probe_evidence(container, probe, events)
             return await container.cause(severity, "ProbeFailed", text, *evidence, history, hint=hint)
+    started, finished = seconds_of(ended.get("startedAt")), seconds_of(ended.get("finishedAt"))
+    for event in events:
+        if event.reason == "Killing" and started <= event.time <= finished + 1:
+            text = f"{container} was stopped by its node"
+            return await container.cause(severity, "ContainerStopped", text, event.message, history)
     return None
+
+
+def _fatal_probe(container: Container, killing: Event, events: list[Event]) -> str:
+    """The probe that led to this Event, or "". If nothing is restarted, a kubelet stops the whole pod, and the Event
+    gives no reason."""
+    if match := re.search(r"failed (liveness|startup) probe", killing.message):
+        return match[1]
+    if container.pod["spec"].get("restartPolicy") == "Never":
+        for event in events:
+            match = re.match(r"(Liveness|Startup) probe failed", event.message)
+            if match and abs(killing.time - event.time) <= REACTION_SECONDS:
+                return match[1].lower()
+    return ""
 
 
 async def _running(container: Container, running: Object, last: Object | None) -> list[Cause]:
     inquiry, status, since = container.inquiry, container.status, running.get("startedAt")
     works = status.get("ready") and not container.is_init
-    if last and has_restarted_recently(status, inquiry.now):
+    if last and has_restarted_recently(status, inquiry.now) and (last["exitCode"] or not container.is_init):
         brief = seconds_of(last.get("finishedAt")) - seconds_of(last.get("startedAt")) < RECENT_SECONDS
         if brief and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
             return [await _ended(container, last, "error")]
@@ -232,7 +250,10 @@ async def _running(container: Container, running: Object, last: Object | None) -
     probe = "startup" if "startupProbe" in container.spec and not status.get("started") else "readiness"
     if (settings := container.spec.get(f"{probe}Probe")) is None:
         return causes
-    patience = settings.get("initialDelaySeconds", 0) + settings["periodSeconds"] * (settings["failureThreshold"] + 1)
+    patience = _probe_seconds(settings)
+    if probe == "readiness" and "startupProbe" in container.spec:  # it began at an unknown time after the start
+        has_failed = any(each.message.startswith("Readiness") for each in await container.events())
+        patience += 0 if has_failed else _probe_seconds(container.spec["startupProbe"])
     if inquiry.waiting(since, patience) == "progressing":
         text = f"{container} has not passed its {probe} probe yet"
         cause = await container.cause("progressing", "Starting", text)
@@ -243,6 +264,11 @@ async def _running(container: Container, running: Object, last: Object | None) -
     if cause.is_new:
         cause.evidence[:0] = [*_probe_evidence(container, probe, await container.events()), runs]
     return [*causes, cause]
+
+
+def _probe_seconds(probe: Object) -> int:
+    """How long a container may take to pass it."""
+    return int(probe.get("initialDelaySeconds", 0) + probe["periodSeconds"] * (probe["failureThreshold"] + 1))
 
 
 def _probe_evidence(container: Container, probe: str, events: list[Event]) -> list[str]:

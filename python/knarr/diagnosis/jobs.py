@@ -83,7 +83,7 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     status, where = item.get("status") or {}, ref_of(item)
     jobs = await inquiry.reader.grouped(JOBS, namespace_of(item), controller_uid, uid_of(item))
     inquiry.judged.add(uid_of(item))
-    jobs = sorted(jobs or (), key=lambda job: job["metadata"]["creationTimestamp"])
+    jobs = sorted(jobs or (), key=lambda job: (job["metadata"]["creationTimestamp"], name_of(job)))
     finished = [job for job in jobs if condition(job, "Complete", "True") or _failure(job)]
     active = [job for job in jobs if job not in finished]
     scheduled, succeeded = (seconds_of(status.get(field)) for field in ("lastScheduleTime", "lastSuccessfulTime"))

@@ -30,6 +30,7 @@ _PROBLEMS: Final = {
     "DiskPressure": ("is low on disk space or inodes", "free space on it; until then it evicts pods"),
     "PIDPressure": ("is low on process ids", "find the pod that starts so many processes"),
     "NetworkUnavailable": ("has no pod network", "check its network plugin"),
+    "TasksFailing": ("has failing tasks", "correct what it reports"),  # knarr's agent
 }
 
 

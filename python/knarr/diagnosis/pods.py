@@ -15,7 +15,7 @@ from knarr.diagnosis.nodes import not_ready
 from knarr.diagnosis.objects import at, condition, controller_of, explanation, name_of, namespace_of
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.scheduling import unscheduled
-from knarr.diagnosis.wording import share
+from knarr.diagnosis.wording import listed, share
 
 #: The Events of a pod whose containers cannot be created yet: the finding's reason, its message and its hint.
 _SETUP_FAILURES: Final = {
@@ -46,6 +46,9 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
         return Verdict("its node does not work", causes)
     containers = list(_containers(inquiry, pod))
     causes = [cause for container in containers for cause in await check_container(container)]
+    unready = [each for each in containers if not each.is_init and not each.status.get("ready")]
+    if unready and only_warnings(causes) and all(at(each.status, "state", "terminated") for each in unready):
+        return Verdict(f"it is running, and {listed(map(str, unready))} completed", causes)
     if not is_ready and only_warnings(causes):
         causes += await _not_ready(inquiry, pod, containers)
     if resize := condition(pod, "PodResizePending", "True"):
@@ -55,7 +58,7 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     if is_ready:
         return Verdict(f"it is running and ready on node {pod['spec']['nodeName']}", causes)
     ready = [bool(each.status.get("ready")) for each in containers if not each.is_init]
-    return Verdict(share(sum(ready), len(ready), "container", "ready"), causes)
+    return Verdict(share(sum(ready), len(ready), "container", "ready") if unready else "it is not ready", causes)
 
 
 def _containers(inquiry: Inquiry, pod: Object) -> Iterator[Container]:
@@ -139,6 +142,9 @@ async def _failed(inquiry: Inquiry, pod: Object) -> list[Cause]:
             own = [each for each in ended if each.spec.get("restartPolicy") != "Always"]
             if causes := [cause for each in own or ended for cause in await check_container(each)]:
                 return causes
+    if (stopped.get("message") or "").startswith("Pod was rejected"):
+        text, hint = f"node {pod['spec']['nodeName']} rejected the pod", "correct what it reports"
+        return [inquiry.cause("error", "NodeRejected", text, where, evidence, hint=hint)]
     hint = "" if controller_of(pod) else "a failed pod never runs again: delete it, and create it anew"
     return [inquiry.cause("error", "PodFailed", "the pod has failed", where, evidence, hint=hint)]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import aclosing
+from http import HTTPStatus
 from typing import Final, NamedTuple
 
 from knarr.client.discovery import Served, discover
@@ -28,7 +29,8 @@ MISSING: Final[Object] = {}
 
 _PAGE: Final = 500
 _SINGLE_READS_MAX: Final = 20  # of one kind; after that, one list is cheaper
-_LOGS_MAX: Final = 30  # requests in one diagnosis
+_DETAILS_MAX: Final = 30  # of each costly kind, in one diagnosis
+_LOGS: Final = "logs were read"
 _LOG_LINES: Final = 8
 _LOG_BYTES_MAX: Final = 1 << 20
 _LOG_TIMEOUT_SECONDS: Final = 10.0
@@ -62,6 +64,7 @@ class Reader:
         self._reads: Counter[Hashable] = Counter()
         self._served: list[Served] | None = None
         self._forbidden: defaultdict[tuple[str, str], dict[str, None]] = defaultdict(dict)
+        self._silent_nodes: set[str] = set()  # each further request would wait for the timeout again
         self._notes: dict[str, None] = {}
 
     @property
@@ -74,6 +77,13 @@ class Reader:
 
     def note(self, gap: str) -> None:
         self._notes[gap] = None
+
+    def may_spend(self, details: str) -> bool:
+        """Whether one more of these is within the limit. details: the end of a sentence about them."""
+        self._reads[details] += 1
+        if self._reads[details] > _DETAILS_MAX:
+            self.note(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
+        return self._reads[details] <= _DETAILS_MAX
 
     def covers(self, namespace: str) -> bool:
         """Whether everything in this namespace is examined anyway."""
@@ -103,6 +113,8 @@ class Reader:
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
         """The object, or MISSING. metadata: no more is needed. optional: it is no gap if it cannot be read."""
+        if not is_name(name) or (resource.namespaced and not is_name(namespace)):
+            return MISSING
         namespace = namespace if resource.namespaced else ""
         key, area = (resource, namespace, name, metadata), self._area(resource, namespace)
         if key in self._objects:
@@ -254,17 +266,11 @@ class Reader:
 
     # ---- logs ----
 
-    def _may_read_log(self) -> bool:
-        self._reads["logs"] += 1
-        if self._reads["logs"] > _LOGS_MAX:
-            self.note(f"only the logs of the first {_LOGS_MAX} containers were read")
-        return self._reads["logs"] <= _LOGS_MAX
-
     async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
         """The last lines of a container."""
-        if not self._may_read_log():
+        namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
+        if node in self._silent_nodes or not self.may_spend(_LOGS):
             return None
-        namespace, name = namespace_of(pod), name_of(pod)
         params = {"container": container, "tailLines": str(_LOG_LINES), "limitBytes": str(_LOG_BYTES_MAX)}
         try:
             body = await self._http.request(
@@ -278,6 +284,10 @@ class Reader:
             self._failed(error, "get", "pods/log", namespace)
             return None
         except ApiError as error:
+            if isinstance(error, ConnectionFailed) or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                self._silent_nodes.add(node)
+                self.note(f"cannot read logs from node {node}: {error.message}")
+                return None
             problem = error.message
         else:
             text = body.decode(errors="replace")
@@ -303,7 +313,7 @@ class Reader:
         )
         lines: list[LogLine] = []
         try:
-            if self._may_read_log():
+            if self.may_spend(_LOGS):
                 async with aclosing(search(self._http, query)) as results:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
@@ -311,6 +321,11 @@ class Reader:
             pass
         runs = [(line.uid, line.container, line.attempt) for line in lines]
         return [line.message for line, run in zip(lines, runs, strict=True) if run == runs[-1]]
+
+
+def is_name(text: str) -> bool:
+    """Anything else would make the path of something other than one object."""
+    return text not in ("", ".", "..") and "/" not in text and text.isprintable()
 
 
 def _trimmed(resource: Resource, item: Object) -> Object:

@@ -21,7 +21,7 @@ from knarr.diagnosis.jobs import check_cron_job, check_job
 from knarr.diagnosis.nodes import check_budget, check_node
 from knarr.diagnosis.objects import ref_to, uid_of
 from knarr.diagnosis.pods import check_pod
-from knarr.diagnosis.reader import MISSING, Reader
+from knarr.diagnosis.reader import MISSING, Reader, is_name
 from knarr.diagnosis.rejections import check_quota
 from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
 from knarr.diagnosis.services import check_ingress, check_service
@@ -104,9 +104,8 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
 
 
 def _check_names(*names: str) -> None:
-    """These would make the path of something else."""
     for name in names:
-        if name in ("", ".", "..") or "/" in name or not name.isprintable():
+        if not is_name(name):
             raise InputError(f"{name!r} is not a valid name")
 
 

@@ -22,6 +22,7 @@ from knarr.diagnosis.wording import amount, counted, listed
 from knarr.pods import Placement, host_ports, pod_total
 
 _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+_NAMED_NODES_MAX: Final = 3
 _EFFECTS: Final = ("NoSchedule", "NoExecute")
 _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector or node affinity, or label a node")
 #: Words of the scheduler, the finding's reason, and what to do. The scheduler filters in the reverse order, so the
@@ -91,11 +92,16 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     obstacles = ((reason, hint) for pattern, reason, hint in _OBSTACLES if re.search(pattern, verdict))
     reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
     requests = pod_total(spec, "requests")
-    identity = json_dumps([verdict, requests, *map(spec.get, ("nodeSelector", "affinity", "tolerations"))])
+    # The scheduler's counts change over time, and each pod of a DaemonSet has an affinity for its own node.
+    affinity = where.name if where.kind == "DaemonSet" else spec.get("affinity")
+    constraints = [requests, affinity, spec.get("nodeSelector"), spec.get("tolerations")]
+    identity = json_dumps([re.sub(r"\d+", "", verdict), *constraints])
     evidence = f"the scheduler reports: {verdict}"
     cause = inquiry.cause("error", reason, "no node fits the pod", where, evidence, hint=hint, identity=identity)
     if not cause.is_new:
         return [cause, *cause.related]
+    if not inquiry.reader.may_spend("unschedulable pods were compared with the nodes"):
+        return [cause]
     if (found := await inquiry.reader.objects(NODES)) is None:
         if reason == "InsufficientResources":
             cause.evidence.append(_requested(requests))
@@ -114,8 +120,9 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
         )
     cause.evidence += _taint_evidence(placement, nodes)
     if not nodes.allowed:
-        cause.related = [each for node in selected for each in not_ready(inquiry, node)]
-        if cause.related and len(cause.related) == len(selected):
+        down = [node for node in selected if not condition(node, "Ready", "True")]
+        cause.related = [each for node in down[:_NAMED_NODES_MAX] for each in not_ready(inquiry, node)]
+        if down and len(down) == len(selected):
             cause.hint = "repair the nodes, or add one"
     return [cause, *cause.related]
 
@@ -138,7 +145,9 @@ def _taint_evidence(placement: Placement, nodes: _Nodes) -> list[str]:
 
 
 def _named(nodes: list[str]) -> str:
-    return f"node {nodes[0]}" if len(nodes) == 1 else f"{counted(len(nodes), 'node')} ({listed(nodes, 3)})"
+    return (
+        f"node {nodes[0]}" if len(nodes) == 1 else f"{counted(len(nodes), 'node')} ({listed(nodes, _NAMED_NODES_MAX)})"
+    )
 
 
 def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:

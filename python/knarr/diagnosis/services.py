@@ -30,6 +30,8 @@ from knarr.pods import selects
 from knarr.values import selector_text
 
 _SERVICE_NAME: Final = "kubernetes.io/service-name"
+#: These have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
+_SYSTEM_SERVICES: Final = (("default", "kubernetes"), ("kube-system", "kube-dns"))
 
 
 def _service_of(endpoint_slice: Object) -> str:
@@ -54,6 +56,8 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
     ready = await ready_endpoints(inquiry, service)
     summary = "its endpoints cannot be read" if ready is None else f"it has {counted(ready, 'ready endpoint')}"
     if not spec.get("selector"):
+        if (where.namespace, where.name) in _SYSTEM_SERVICES:
+            return Verdict(summary, causes, conclusive=bool(ready))
         if ready == 0:
             text, hint = f"{title(service)} has no ready endpoint", "give it a selector, or an EndpointSlice"
             causes.append(inquiry.cause("error", "NoEndpoints", text, where, "it has no selector", hint=hint))

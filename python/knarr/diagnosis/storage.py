@@ -54,12 +54,12 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
     events = await reader.events(claim)
     failure = next((each for each in events if each.warning), None)
     text = f"{title(claim)} is not bound"
+    is_lazy = at(storage_class, "volumeBindingMode") == "WaitForFirstConsumer" and failure not in events[:1]
+    if not has_node and (is_lazy or any(each.reason.startswith("WaitFor") for each in events[:1])):
+        return None
     if failure is not None:
         evidence_of_failure, hint = f"{inquiry.ago(failure.time)}: {failure.message}", "correct what is reported"
         return inquiry.cause("error", "ClaimUnbound", text, where, evidence_of_failure, hint=hint)
-    is_lazy = at(storage_class, "volumeBindingMode") == "WaitForFirstConsumer"
-    if not has_node and (is_lazy or any(each.reason.startswith("WaitFor") for each in events[:1])):
-        return None
     latest = f"{inquiry.ago(events[0].time)}: {events[0].message}" if events else ""
     provisioner = at(storage_class, "provisioner")
     if provisioner and provisioner != _NO_PROVISIONER:

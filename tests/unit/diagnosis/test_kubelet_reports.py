@@ -1,0 +1,83 @@
+"""Goal: `why` understands what a real kubelet reports. Method: the statuses and Events that tests/kubelet.sh has
+recorded, served to a user who may read nothing else."""
+
+import json
+import re
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+
+import pytest
+from knarr.client.errors import Forbidden
+from knarr.client.wire import finish
+from knarr.client.workloads import PODS
+from knarr.diagnosis import diagnose, run
+
+from tests.kubelet.cases.base import TIME
+from tests.kubelet.compare import recorded
+
+EXPECTED = {
+    "cgroup-out-of-memory": "OutOfMemory",
+    "change-image": "ContainerStopped",
+    "end-volume-full": "Evicted",
+    "env-missing-map-key": "MissingKey",
+    "hook-start-fails": "HookFailed",
+    "image-invalid-name": "InvalidImageName",
+    "init-config-error": "MissingSecret",
+    "probe-liveness": "ProbeFailed",
+    "probe-startup-fails": "ProbeFailed",
+    "rejected-cpu": "NodeRejected",
+    "resize-infeasible": "ResizePending",
+    "status-deadline": "DeadlineExceeded",
+    "status-readiness-gate": "ReadinessGate",
+    "status-start-error": "CannotStart",
+}
+
+
+class Recorded:
+    """A client that responds with one observation."""
+
+    def __init__(self, observation):
+        self.pod, self.events = observation["pod"], observation["events"]
+
+    async def request(self, _method, path, **_options):
+        if path.endswith("/pods/recorded"):
+            return json.dumps(self.pod)
+        if path.endswith("/events"):
+            return json.dumps({"items": list(map(self.event, self.events))})
+        raise Forbidden(403, "Forbidden", path)
+
+    def event(self, text):
+        type_, reason, field, message = re.fullmatch(r"(\w+) (\w+) ?(\S*): (.*)", text, re.S).groups()
+        about = {"uid": self.pod["metadata"]["uid"], "fieldPath": field}
+        return {
+            "metadata": {},
+            "involvedObject": about,
+            "type": type_,
+            "reason": reason,
+            "message": message,
+            "lastTimestamp": TIME,
+        }
+
+
+@pytest.fixture(scope="module")
+def diagnoses():
+    """The pod and its diagnosis at each step, by case."""
+    now = datetime.fromisoformat(TIME) + timedelta(minutes=6)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(run, "clock", SimpleNamespace(now=lambda: now))
+        return {
+            name: [(step["pod"], finish(diagnose(Recorded(step), PODS, "recorded", "cases"))) for step in case["steps"]]
+            for name, case in recorded().items()
+        }
+
+
+@pytest.mark.parametrize("name", EXPECTED)
+def test_the_cause_is_named(diagnoses, name):
+    assert EXPECTED[name] in [finding.reason for _, diagnosis in diagnoses[name] for finding in diagnosis.findings]
+
+
+def test_a_failed_or_pending_pod_always_has_a_finding(diagnoses):
+    for name, steps in diagnoses.items():
+        for pod, diagnosis in steps:
+            if pod["status"]["phase"] in ("Failed", "Pending"):
+                assert diagnosis.status != "healthy" and diagnosis.findings, name

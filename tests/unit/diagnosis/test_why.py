@@ -1,0 +1,179 @@
+"""Goal: `why` needs no request for each object, judges waiting by its duration, and survives any input. Method: a
+control plane in this process, with a hollow node. tests/diagnosis has the causes themselves."""
+
+import json
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+from click.testing import CliRunner
+from knarr.cli.verbs.why import command
+from knarr.client.errors import InputError
+from knarr.client.http import HttpClient
+from knarr.diagnosis import run
+from knarr.diagnosis.reader import Reader
+from knarr.diagnosis.wording import amount, printable
+from polling import eventually
+
+from tests.diagnosis.manifests import WIDGETS, cron_job, deployment, item, job, pod, requesting, service
+from tests.diagnosis.steps import create, explained
+
+
+@pytest.fixture(scope="module")
+def client(knarr_cluster):
+    knarr_cluster.add_nodes(1)
+    return knarr_cluster.client
+
+
+def paths_of(client, monkeypatch, namespace):
+    """What a diagnosis of the namespace requests."""
+    paths, request = [], HttpClient.request
+
+    async def recorded(self, method, path, **options):
+        if self is client.http._http:
+            paths.append(path.replace(f"/{namespace}", "/NAMESPACE"))
+        return await request(self, method, path, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(HttpClient, "request", recorded)
+        client.why(namespace=namespace)
+    return paths
+
+
+def test_healthy_objects_and_further_pods_of_a_cause_cost_no_requests(client, monkeypatch):
+    for namespace, count in (("few", 1), ("many", 30)):
+        healthy = [
+            each
+            for name in map("web-{}".format, range(count))
+            for each in (deployment(name=name), service(name, name=name))
+        ]
+        create(client, namespace, *healthy, deployment(requesting(cpu="100"), name="large", replicas=2 * count))
+        explained(
+            client, namespace, None, "InsufficientResources", f"Deployment large; {2 * count} Pods", "92 too little"
+        )
+    assert paths_of(client, monkeypatch, "many") == paths_of(client, monkeypatch, "few") != []
+
+
+def test_waiting_becomes_an_error_after_a_while(client, monkeypatch):
+    held = item("v1", "ConfigMap", "held", metadata={"finalizers": ["example.com/backup"]})
+    create(client, "waiting", pod(schedulerName="batch"), held)
+    client.delete(held, namespace="waiting")
+    times = {
+        "pod/web": client.get("pod/web", namespace="waiting").metadata.creationTimestamp,
+        "configmap/held": client.get(held, namespace="waiting").metadata.deletionTimestamp,
+    }
+    for target, since in times.items():
+        for seconds, status in ((29, "progressing"), (30, "unhealthy")):
+            now = datetime.fromisoformat(since) + timedelta(seconds=seconds)
+            monkeypatch.setattr(run, "clock", SimpleNamespace(now=lambda now=now: now))
+            assert client.why(target, namespace="waiting").status == status
+
+
+def test_a_failure_that_a_later_run_made_up_for_is_history(client, monkeypatch):
+    monkeypatch.setattr(Reader, "log", AsyncMock(return_value=[]))  # a hollow node has no server to ask
+    create(client, "cron")
+    owner = client.apply(cron_job("true", "0 0 29 2 *"), namespace="cron")
+    explained(client, "cron", "cronjob/work", "", "it has not run yet", status="unknown")
+    reference = {
+        "apiVersion": "batch/v1",
+        "kind": "CronJob",
+        "name": "work",
+        "uid": owner.metadata.uid,
+        "controller": True,
+    }
+    for name, code in (("run-1", "3"), ("run-2", "0")):
+        made = job("") | {"metadata": {"name": name, "ownerReferences": [reference]}}
+        made["spec"]["template"]["metadata"]["annotations"] = {
+            "knarr.dev/exit-code": code,
+            "knarr.dev/exit-after": "0.01",
+        }
+        client.apply(made, namespace="cron")
+        if code != "0":
+            explained(client, "cron", None, "ContainerExited", "code 3", "CronJob work")
+    explained(client, "cron", None, "", status="healthy")
+    explained(client, "cron", "cronjob/work", "", "its last run succeeded", status="healthy")
+
+
+def test_events_tell_what_became_of_a_deleted_pod(client):
+    create(client, "gone", pod(nodeSelector={"disk": "ssd"}))
+    explained(client, "gone", "pod/web", "NodeSelectorMismatch")
+    eventually(lambda: client.list("events", "gone"))
+    client.delete("pod/web", namespace="gone")
+    explained(client, "gone", "pod/web", "Deleted", "it no longer exists", "FailedScheduling", status="unknown")
+
+
+ODD_STATUSES = [
+    ("ready", "unknown"),
+    ({"conditions": {"Ready": True}}, "unknown"),
+    ({"conditions": [None, 3, {"type": 1, "status": "True"}, {"type": "Ready"}]}, "unknown"),
+    ({"conditions": [{"type": "Paused", "status": "True"}]}, "unknown"),
+    ({"conditions": [{"type": "Ready", "status": True}], "observedGeneration": "9f3"}, "healthy"),
+    ({"conditions": [{"type": "Ready", "status": "True", "observedGeneration": -1}]}, "progressing"),
+    ({"conditions": [{"type": "Ready", "status": "Unknown", "lastTransitionTime": "2001-01-01T00:00:00Z"}]}, "unknown"),
+    (
+        {"conditions": [{"type": "Ready", "status": "True"}, {"type": "Stalled", "status": "True", "message": [1]}]},
+        "unhealthy",
+    ),
+]
+
+
+def test_a_custom_resource_is_healthy_only_if_it_says_so(client):
+    create(client, "odd")
+    for number, (status, expected) in enumerate(ODD_STATUSES):
+        _, widget = client.apply(
+            [WIDGETS, item("example.com/v1", "Widget", f"w{number}", status=status)], namespace="odd"
+        )
+        assert client.why(widget).status == expected, status
+
+
+def test_no_text_of_the_result_controls_a_terminal(client):
+    attack = "\x1b]0;a\x07\x9b2J\r\u202e\nerror: forged"
+    role = item("rbac.authorization.k8s.io/v1", "Role", "a\x1b[2Jb", metadata={"finalizers": ["example.com/a"]})
+    condition = {"type": "Ready", "status": "False", "reason": attack, "message": attack}
+    widget = item(
+        "example.com/v1", "Widget", "a", status={"conditions": [condition, {"type": attack, "status": "True"}]}
+    )
+    create(client, "reported", WIDGETS, widget)
+    create(client, "escapes", role)
+    client.delete("namespace/escapes")
+    diagnoses = (
+        client.why(namespace="reported"),
+        explained(client, None, "ns/escapes", "Finalizer", r"a\x1b[2Jb", status=""),
+    )
+    for diagnosis in diagnoses:
+        assert all(line.isprintable() and line != "error: forged" for line in str(diagnosis).split("\n"))
+        assert "\\u001b" not in json.dumps(diagnosis.to_dict())
+
+
+async def test_the_asynchronous_client_has_the_same_result(knarr_cluster, client):
+    async with knarr_cluster.connect() as other:
+        assert await other.why("node", "node-1") == client.why("node/node-1")
+        with pytest.raises(InputError, match="not a valid name"):
+            await other.why("pod/..")
+
+
+@pytest.mark.parametrize(
+    "arguments", [["web"], ["pod/"], ["pod/a", "pod/b"], ["pod", "a", "b"], ["pod/a", "-A"], ["-o", "yaml"], ["--wide"]]
+)
+def test_an_invalid_command_line_is_rejected(arguments):
+    assert CliRunner().invoke(command, [*arguments, "--kubeconfig", "/nowhere"]).exit_code == 2
+
+
+def test_a_long_text_keeps_both_ends():
+    text = printable("pull: " + "x" * 5000 + ": not found\n")
+    assert len(text) < 700 and text.startswith("pull: ") and text.endswith(": not found")
+
+
+@pytest.mark.parametrize(
+    ("resource", "value", "text"),
+    [
+        ("cpu", 5_000_000, "5000"),
+        ("cpu", 1500, "1500m"),
+        ("memory", 2 << 30, "2Gi"),
+        ("memory", 10**9, "953.7Mi"),
+        ("pods", 2048, "2048"),
+    ],
+)
+def test_amounts_are_written_like_requests(resource, value, text):
+    assert amount(resource, value) == text
