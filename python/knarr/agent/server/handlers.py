@@ -6,6 +6,7 @@ sockets or TLS.
 | /healthz, /configz, /pods, /stats/summary | Whole |
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Whole, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
+| /logs/PATH | Whole for a directory of the host's /var/log, Chunks for a file |
 | /logSearch | Chunks: lines of the log store, as JSON |
 | /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
@@ -37,7 +38,7 @@ from ..pods.container_start import log_path
 from ..pods.podspec import NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
-from . import metrics
+from . import host_logs, metrics
 from .access import segments
 from .logs import LogOptions, read
 from .metrics import NodeUsage, PodUsage
@@ -159,6 +160,11 @@ class Handlers:
                 return _json(metrics.summary(self._node(pods), pods))
             case ["containerLogs", namespace, pod, container]:
                 return self._logs(self._pod(namespace, pod), container, query)
+            case ["logs", *rest] if self._facts().real:
+                entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
+                if isinstance(entry, bytes):
+                    return Whole(200, "text/html; charset=utf-8", entry)
+                return Chunks("text/plain; charset=utf-8", host_logs.read(entry))
             case ["logSearch"] if self.search_logs is not None:
                 params = [(name, value) for name, values in query.items() for value in values]
                 return Chunks(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
