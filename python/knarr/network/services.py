@@ -144,7 +144,7 @@ def service_of(item: Object, warn: Warn = ignore) -> Service:
         internal_local=spec.get("internalTrafficPolicy") == "Local",
         external_local=local,
         publish_not_ready=bool(spec.get("publishNotReadyAddresses")),
-        proxied=PROXY_NAME_LABEL not in labels,
+        proxied=PROXY_NAME_LABEL not in labels and HEADLESS_LABEL not in labels,
         balanced=kind == "LoadBalancer" and not spec.get("loadBalancerClass"),
         sources=tuple(map(str, parse_each(parse_network, sources, warn))),
         guarded=balancers if sources else (),  # also if no range is valid: then nobody is let in
