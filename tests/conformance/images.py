@@ -2,7 +2,7 @@
 
 usage: python -m tests.conformance.images DEBIAN_ROOT OUT.tar      (tests/conformance.sh runs it)
 
-agnhost, nonewprivs, sample-apiserver and etcd are the real programs. The other images have only what the tests use:
+agnhost, nonewprivs, sample-apiserver, CoreDNS and etcd are the real programs. The rest is only what the tests use:
 busybox serves the pages of httpd and nginx, and Debian provides dig and curl.
 Names and tags: test/utils/image/manifest.go of Kubernetes.
 """
@@ -36,6 +36,11 @@ while IFS= read -r -d '' variable; do
     [[ $variable =~ ^[A-Za-z_][A-Za-z_0-9]*= ]] || exec -a "$0" /bin/bash-static "$@"
 done </proc/self/environ
 exec -a "$0" /bin/busybox "$@"
+"""
+# Debian's busybox lacks it.
+PRINTENV = b"""#!/bin/bash-static
+[ $# != 0 ] || exec env
+for name; do [[ -v $name ]] && echo "${!name}" || exit 1; done
 """
 
 
@@ -73,6 +78,7 @@ def agnhost_files(debian: Path) -> Fill:
 
     def fill(tar: tarfile.TarFile) -> None:
         add_file(tar, "agnhost", program("agnhost").read_bytes())
+        add_file(tar, "coredns", program("coredns").read_bytes())
         add_link(tar, "agnhost-2", "agnhost")
         add_directory(tar, "uploads", 0o777)
         files(contents)(tar)
@@ -84,7 +90,8 @@ def build(debian_root: Path, out: Path) -> None:
     archive = pause_archive("registry.k8s.io/pause:3.10.1")
     debian = archive.layer(debian_files(debian_root))
     agnhost = [debian, archive.layer(agnhost_files(debian_root))]
-    shell = archive.layer(files({"bin/sh": SHELL, "bin/bash-static": Path("/bin/bash-static").read_bytes()}, 0o755))
+    scripts = {"bin/sh": SHELL, "bin/printenv": PRINTENV}
+    shell = archive.layer(files({**scripts, "bin/bash-static": Path("/bin/bash-static").read_bytes()}, 0o755))
     busybox = [archive.layer(busybox_files(Path(find_busybox() or "busybox"))), shell]
     page = archive.layer(files({f"{HTDOCS}/index.html": b"<html><body><h1>It works!</h1></body></html>\n"}))
     setuid = archive.layer(files({"usr/local/bin/nnp": program("nonewprivs").read_bytes()}, 0o6755))

@@ -17,6 +17,7 @@ import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from bench import results
 from bench.hosts import cluster_of
@@ -30,16 +31,24 @@ SERIAL = "Serial || Disruptive"
 REASON_CHARACTERS_MAX = 300
 
 
-def run(prefix: Sequence[str], kubeconfig: Path, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str | None]:
+class Suite(NamedTuple):
+    """prefix: the command that enters the network namespace of a host."""
+
+    prefix: Sequence[str]
+    kubeconfig: Path
+    nodes: int
+
+
+def run(suite: Suite, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str | None]:
     """Run the suite once. Returns the name of each test that ran, with the reason if it failed."""
     out.mkdir(parents=True, exist_ok=True)
     report = out / "report.json"
     report.unlink(missing_ok=True)
     command: list[str | Path] = [
-        *prefix, program("ginkgo"), *ginkgo_flags, "--timeout=3h", "--no-color", "--silence-skips",
+        *suite.prefix, program("ginkgo"), *ginkgo_flags, "--timeout=3h", "--no-color", "--silence-skips",
         "--poll-progress-after=0", f"--json-report={report.name}", f"--output-dir={out}", program("e2e.test"), "--",
-        f"--kubeconfig={kubeconfig}", f"--kubectl-path={os.environ['KUBECTL']}", "--provider=skeleton",
-        "--disable-log-dump",
+        f"--kubeconfig={suite.kubeconfig}", f"--kubectl-path={os.environ['KUBECTL']}",
+        "--provider=skeleton", f"--num-nodes={suite.nodes}", "--disable-log-dump",
     ]  # fmt: skip
     with open(out / "log.txt", "wb") as log:
         subprocess.run(command, stdout=log, stderr=log, check=False)
@@ -61,10 +70,10 @@ def verdicts(report: Path) -> Iterator[tuple[str, str | None]]:
                 yield name, f"skipped: {spec['Failure']['Message']}"
 
 
-def run_all(prefix: Sequence[str], kubeconfig: Path, focus: list[str], procs: int, out: Path) -> dict[str, str | None]:
+def run_all(suite: Suite, focus: list[str], procs: int, out: Path) -> dict[str, str | None]:
     flags = [f"--focus={each}" for each in focus]
-    parallel = run(prefix, kubeconfig, [*flags, f"--label-filter=!({SERIAL})", f"--procs={procs}"], out / "parallel")
-    return parallel | run(prefix, kubeconfig, [*flags, f"--label-filter={SERIAL}"], out / "serial")
+    parallel = run(suite, [*flags, f"--label-filter=!({SERIAL})", f"--procs={procs}"], out / "parallel")
+    return parallel | run(suite, [*flags, f"--label-filter={SERIAL}"], out / "serial")
 
 
 def write_names(path: Path, names: Iterable[str]) -> None:
@@ -100,7 +109,11 @@ def main() -> int:
     ):
         try:
             master = hosts[options.masters - 1]  # of several, one that does not lead at first
-            reasons = run_all(master.prefix, master.kubeconfig, focus, options.procs, out)
+            for host in hosts:  # some tests need three zones
+                done = master.kubectl("label", "node", host.node, f"topology.kubernetes.io/zone=zone-of-{host.node}")
+                assert done.code == 0, done.err
+            suite = Suite(master.prefix, master.kubeconfig, len(hosts))
+            reasons = run_all(suite, focus, options.procs, out)
         finally:
             for host in hosts:
                 shutil.copytree(host.data_dir / "logs", out / host.node, dirs_exist_ok=True)
