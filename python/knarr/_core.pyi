@@ -103,9 +103,11 @@ class Store:
         """Compact the history up to a revision, and remove it from this member's files. Raises OSError."""
 
     @staticmethod
-    def restore(path: str | PathLike[str], saved: str | PathLike[str], name: str, address: str) -> None:
+    def restore(
+        path: str | PathLike[str], saved: str | PathLike[str], name: str, address: str, skipped_revisions: int = 0
+    ) -> None:
         """Create a store in an empty directory from a file that `save` wrote. It is the first member of a new group.
-        Raises OSError."""
+        skipped_revisions: add so many to the revision, and drop the history. Raises OSError."""
 
     @staticmethod
     def recover(path: str | PathLike[str], name: str, address: str) -> None:
@@ -355,6 +357,16 @@ class Gateway:
     def set_keys(self, client_ca: bytes, token_signing_key: bytes, token_keys: Sequence[bytes]) -> None:
         """Replace the constructor's arguments of these names. Certificates and tokens that are no longer valid stop
         working on open connections too. Raises ValueError."""
+
+    def set_authentication(self, configuration: bytes, algorithms: Sequence[str]) -> None:
+        """Use an AuthenticationConfiguration (JSON), and accept its tokens with these algorithms. Raises ValueError."""
+
+    @staticmethod
+    def check_authentication(configuration: bytes) -> None:
+        """Raises ValueError, as `FIELD: reason`, if `set_authentication` would."""
+
+    def providers(self) -> list[tuple[str, int, str]]:
+        """For each OIDC provider: its issuer, the number of its keys, and why the last fetch failed, or ""."""
 
     def set_ready(self, name: str, passed: bool) -> None:
         """Set a named check of /readyz."""

@@ -66,6 +66,11 @@ class Sink(Protocol):
         ...
 
 
+def _is_from_the_future(error: ApiError) -> bool:
+    """Whether the server does not have our revision yet: it may have been restored from a backup."""
+    return any(cause.get("reason") == "ResourceVersionTooLarge" for cause in error.causes())
+
+
 class Informer:
     """Keeps one sink in sync with the server. params: labelSelector, fieldSelector. accept, list_accept: request
     another form (for metadata only, objects and lists have different media types). consistent: the first list must
@@ -109,11 +114,12 @@ class Informer:
                 if not self._revision:
                     await self.list()
                 await self.follow()
-            except Expired:
-                _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
-                self._revision = ""
-                await self._wait(None)
             except ApiError as error:
+                if isinstance(error, Expired) or _is_from_the_future(error):
+                    _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
+                    self._revision = ""
+                    await self._wait(None)
+                    continue
                 self.failures += 1
                 _log.warning(
                     "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}

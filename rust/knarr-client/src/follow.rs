@@ -114,11 +114,19 @@ impl From<Error> for Ended {
     }
 }
 
+/// Whether the server does not have our revision yet: it may have been restored from a backup.
+fn is_from_the_future(status: &serde_json::Value) -> bool {
+    status["details"]["causes"][0]["reason"] == "ResourceVersionTooLarge"
+}
+
 fn refused(answer: &Answer) -> Ended {
     if answer.code == 410 {
         return Ended::Expired;
     }
     let status: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    if is_from_the_future(&status) {
+        return Ended::Expired;
+    }
     let why = status["message"].as_str().map_or_else(|| format!("the server answered {}", answer.code), str::to_owned);
     Ended::Failed { why, retry_after: answer.retry_after.filter(|_| answer.code == 429) }
 }
@@ -126,7 +134,11 @@ fn refused(answer: &Answer) -> Ended {
 fn misread(error: knarr_view::Error) -> Ended {
     if let knarr_view::Error::Status(status) = &error {
         let status: serde_json::Value = serde_json::from_str(status).unwrap_or_default();
-        if status["code"] == 410 || status["reason"] == "Expired" || status["reason"] == "Gone" {
+        if status["code"] == 410
+            || status["reason"] == "Expired"
+            || status["reason"] == "Gone"
+            || is_from_the_future(&status)
+        {
             return Ended::Expired;
         }
     }

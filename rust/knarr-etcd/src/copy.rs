@@ -3,7 +3,8 @@
 //! Clients compare revisions, so they must never go back. In a new etcd, every record gets the revision that it had:
 //! etcd counts one for each transaction, and the gaps are filled with transactions that only write the key
 //! `PREFIX/copy`. If etcd is already beyond the first revision, because others use it, the records get new revisions,
-//! all of which are greater than those of the source.
+//! all of which are greater than those of the source. The exception is a gap that would take hours to fill, as a restored
+//! backup has: then revisions do go back, and clients list again because theirs are too large.
 
 use std::fmt;
 
@@ -25,6 +26,8 @@ use crate::txn::{OPS_MAX, revision_of};
 
 /// How many transactions fill a gap at the same time.
 const FILLING: u64 = 256;
+/// The largest gap between the revisions of etcd and of the source that is filled.
+const GAP_MAX: u64 = 500_000_000;
 /// Bytes of records in one transaction.
 const BATCH_BYTES: usize = 512 << 10;
 const ANSWER: std::time::Duration = std::time::Duration::from_secs(20);
@@ -182,7 +185,8 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
     let at = revision_of(answer.header.as_ref());
     let mut target = Target { calls: calls.clone(), filler: layout.copying(), at };
     let first = records.first().map_or(newest, |(_, record)| record.mod_revision);
-    let kept = at < first;
+    let reachable = newest.0.saturating_sub(at.0) <= GAP_MAX;
+    let (kept, newest) = (reachable && at < first, if reachable { newest } else { at });
     // Until the end, the prefix belongs to nobody.
     let unfinished = (layout.cluster(), marker("an unfinished copy", 0));
     let mut begin = Some(put(&unfinished.0, &unfinished.1));

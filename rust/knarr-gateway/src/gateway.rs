@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::access;
 use crate::aggregator::Aggregator;
 use crate::audit::{self, Audit};
+use crate::authn::oidc::Login;
 use crate::authn::token::{Signer, Tokens};
 use crate::body::WatchFigures;
 use crate::clients::Clients;
@@ -97,6 +98,7 @@ pub struct Gateway {
     pub tokens: Tokens,
     /// Replaced when the key is rotated.
     pub signer: ArcSwap<Signer>,
+    pub login: Login,
     pub metrics: Metrics,
     pub statics: Statics,
     pub cold: ColdRoutes,
@@ -161,9 +163,11 @@ impl Gateway {
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));
         let mut keys = vec![config.signer.public_key()];
         keys.extend(config.older_keys);
+        let login = Login::new(config.audiences.clone(), clock.clone());
         let tokens = Tokens::new(config.issuer, config.audiences, keys);
         tokens.revocations.follow(&**machinery.store()).map_err(SetupError::Store)?;
         Ok(Arc::new(Self {
+            login,
             clients: Clients::new(config.flow, authorizer.clone()),
             definitions,
             aggregator,

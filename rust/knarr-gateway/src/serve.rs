@@ -24,7 +24,7 @@ use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Stat
 use crate::account::{Account, in_turns};
 use crate::aggregator::proxy::Proxied;
 use crate::audit::{self, Arrival, Trail, Verdict};
-use crate::authn::{Identity, StoredObjects, authenticate, impersonate::impersonate};
+use crate::authn::impersonate::impersonate;
 use crate::body::{ReplyBody, WatchBody};
 use crate::clients::{self, Client, Usage};
 use crate::cold::ColdRequest;
@@ -88,7 +88,7 @@ impl Gateway {
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
         let arrival = Arrival::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
-        let identified = self.decide(|| self.identify(&peer, &parts, &info)).await;
+        let identified = self.identify(&peer, &parts.headers, &info).await;
         let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
         let trail = arrival.identified(sender.as_deref());
         upgrade::forget_bearer(&mut parts.headers);
@@ -196,29 +196,6 @@ impl Gateway {
         let user = in_turns(account(&client), permitted).await?;
         let client = if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find(&user, peer.address.ip()) };
         Ok((user, client))
-    }
-
-    /// The authenticated user, and whether the path is open to anybody.
-    fn identify(&self, peer: &Peer, parts: &Parts, info: &RequestInfo<'_>) -> Result<(Arc<User>, bool), Status> {
-        let identity = authenticate(peer, &parts.headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
-        let below = |open: &String| {
-            info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let listed = match info.resource {
-            None => self.anonymous_paths.iter().any(below),
-            Some(_) => self.anonymous_paths.iter().any(|open| *open == info.path),
-        };
-        let open = listed && matches!(info.verb, "get" | "head");
-        let user = match identity {
-            Identity::User(user) => user,
-            Identity::Anonymous if open => Arc::new(User {
-                name: "system:anonymous".to_owned(),
-                groups: vec!["system:unauthenticated".to_owned()],
-                ..User::default()
-            }),
-            Identity::Anonymous | Identity::Refused => return Err(Status::unauthorized()),
-        };
-        Ok((user, open))
     }
 
     /// Impersonation and authorization of a known user. open: the path is open to anybody.

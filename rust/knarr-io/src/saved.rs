@@ -47,10 +47,10 @@ impl LocalStore {
     }
 
     /// Makes `dir`, which must be empty or missing, a store with the state that [`LocalStore::save`] wrote: the first
-    /// member of a new group.
+    /// member of a new group. skipped: for [`Machine::skip_revisions`], or 0.
     ///
     /// Errors: [`OpenError`]; a damaged file is refused with the offset.
-    pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str) -> Result<(), OpenError> {
+    pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str, skipped: u64) -> Result<(), OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
         let disk_failed = |error: DiskError| failed(knarr_replica::OpenError::Log(error.into()));
         let disk = DirectoryDisk::open(dir).map_err(disk_failed)?;
@@ -63,7 +63,7 @@ impl LocalStore {
             let kind = DiskErrorKind::Other(error.to_string());
             disk_failed(DiskError { operation: "copy", file: saved.display().to_string(), kind })
         })?;
-        knarr_replica::found(&disk, SAVED, &founder(name, address)).map_err(failed)
+        knarr_replica::found(&disk, SAVED, &founder(name, address), skipped).map_err(failed)
     }
 
     /// Makes the member in `dir` the only one of a new group, after a majority of the old one is lost for good. Its

@@ -224,8 +224,8 @@ async fn a_saved_snapshot_and_a_lone_survivor_begin_anew() {
     tokio::task::spawn_blocking(move || save.save(&path)).await.unwrap().unwrap();
     let keys = |store: &LocalStore| store.count(SPACE, b"", b"", None).unwrap();
     let address = free_address().to_string();
-    LocalStore::restore(&anew, &saved, "new", &address).unwrap();
-    assert!(LocalStore::restore(&anew, &saved, "new", &address).is_err(), "there is a store already");
+    LocalStore::restore(&anew, &saved, "new", &address, 0).unwrap();
+    assert!(LocalStore::restore(&anew, &saved, "new", &address, 0).is_err(), "there is a store already");
     let store = LocalStore::open(&anew, Options::default()).unwrap();
     assert_eq!((keys(&store), store.members().0.members.len()), (100, 1));
     store.txn(put(SPACE, "a", "1")).await.unwrap();

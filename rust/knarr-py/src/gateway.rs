@@ -12,6 +12,7 @@ use std::time::Duration;
 use knarr_authz::{Attributes, Decision, Target};
 use knarr_base::{BoxFuture, Term, User};
 use knarr_gateway::authn::StoredObjects;
+use knarr_gateway::authn::oidc::Configuration;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
 use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest};
 use knarr_gateway::flow::FlowLimits;
@@ -404,6 +405,24 @@ impl Gateway {
         self.listeners.lock().iter().try_for_each(|each| each.tls.set_client_ca(&client_ca)).map_err(value_error)?;
         *self.client_ca.lock() = client_ca;
         Ok(())
+    }
+
+    /// Use an AuthenticationConfiguration (JSON), and accept its tokens with these algorithms. Raises ValueError.
+    fn set_authentication(&self, configuration: &[u8], algorithms: Vec<String>) -> PyResult<()> {
+        let configuration = Configuration::parse(configuration).map_err(value_error)?;
+        self.core.login.configure(configuration, algorithms, runtime()?.handle());
+        Ok(())
+    }
+
+    /// Raises ValueError, as `FIELD: reason`, if `set_authentication` would.
+    #[staticmethod]
+    fn check_authentication(configuration: &[u8]) -> PyResult<()> {
+        Configuration::parse(configuration).map(drop).map_err(value_error)
+    }
+
+    /// For each OIDC provider: its issuer, the number of its keys, and why they could not be fetched last time, or "".
+    fn providers(&self) -> Vec<(String, usize, String)> {
+        self.core.login.providers()
     }
 
     /// Set a named check of /readyz.

@@ -291,8 +291,16 @@ impl Store {
 
     /// Makes an empty directory a store with the state from `save`, as the first member of a new group. Raises OSError.
     #[staticmethod]
-    fn restore(py: Python<'_>, path: PathBuf, saved: PathBuf, name: &str, address: &str) -> PyResult<()> {
-        py.detach(|| LocalStore::restore(&path, &saved, name, address))
+    #[pyo3(signature = (path, saved, name, address, skipped_revisions=0))]
+    fn restore(
+        py: Python<'_>,
+        path: PathBuf,
+        saved: PathBuf,
+        name: &str,
+        address: &str,
+        skipped_revisions: u64,
+    ) -> PyResult<()> {
+        py.detach(|| LocalStore::restore(&path, &saved, name, address, skipped_revisions))
             .map_err(|error| PyOSError::new_err(error.to_string()))
     }
 

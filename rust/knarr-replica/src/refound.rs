@@ -44,16 +44,21 @@ pub fn recover(
 }
 
 /// Makes an empty directory the only member of a new group, `founder`, with the state of the snapshot file `name` in
-/// it, which is removed.
+/// it, which is removed. skipped: for [`Machine::skip_revisions`]; with 0, revisions and history stay.
 ///
 /// Errors: [`OpenError`]: the file is damaged, or a disk error.
-pub fn found(disk: &dyn Disk, name: &str, founder: &Identity) -> Result<(), OpenError> {
+pub fn found(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> Result<(), OpenError> {
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     let (old, pages) = snapshot::read_file(disk, name)?;
-    restore(&pages, old.index, one_by_one).map_err(OpenError::Malformed)?; // check first that the snapshot is readable
+    let machine = restore(&pages, old.index, one_by_one).map_err(OpenError::Malformed)?;
     let snapshot = Snapshot { membership: founder.founders.clone(), ..old };
     let mut writer = SnapshotWriter::new(disk, &snapshot).map_err(failed)?;
-    pages.iter().try_for_each(|page| writer.page(page)).map_err(failed)?;
+    if skipped == 0 {
+        pages.iter().try_for_each(|page| writer.page(page)).map_err(failed)?;
+    } else {
+        machine.skip_revisions(skipped);
+        machine.pages(&machine.pin(), |page| writer.page(&page)).map_err(failed)?;
+    }
     writer.finish().map_err(failed)?;
     identity::write(disk, founder).map_err(failed)?;
     disk.remove(name).and_then(|()| disk.sync_dir()).map_err(failed)

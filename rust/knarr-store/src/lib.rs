@@ -10,6 +10,7 @@ mod machine;
 mod member;
 mod memory;
 mod mirror;
+mod skip;
 mod snapshot;
 mod space;
 mod types;

@@ -1,8 +1,9 @@
-//! Authentication by client certificate, ServiceAccount token or bootstrap token; other requests are anonymous. Also
-//! impersonation.
+//! Authentication by client certificate, ServiceAccount token, bootstrap token or OIDC token; other requests are
+//! anonymous. Also impersonation.
 
 pub mod bootstrap;
 pub mod impersonate;
+pub mod oidc;
 pub mod revocation;
 pub mod token;
 pub mod x509;
@@ -12,12 +13,14 @@ use std::sync::Arc;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use knarr_base::User;
-use knarr_machinery::Machinery;
+use knarr_machinery::{Machinery, Status};
 use knarr_store::{KeySpace, Record};
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, stored};
 
+use crate::gateway::Gateway;
 use crate::listen::{Peer, PeerCertificate};
+use crate::request_info::RequestInfo;
 use crate::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, Tokens};
 
@@ -42,14 +45,7 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
         PeerCertificate::None => {}
         certificate => return certificate.user(now).cloned().map_or(Identity::Refused, Identity::User),
     }
-    let in_header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
-        let (scheme, token) = value.trim().split_once(' ')?;
-        // Other schemes are ignored, as in Kubernetes.
-        (scheme.eq_ignore_ascii_case("bearer") && !token.trim().is_empty()).then(|| token.trim().to_owned())
-    });
-    let Some(token) = in_header.or_else(|| upgrade::wanted(headers).and_then(|_| upgrade::bearer(headers))) else {
-        return Identity::Anonymous;
-    };
+    let Some(token) = bearer(headers) else { return Identity::Anonymous };
     let found = match bootstrap::parts(&token) {
         Some((id, secret)) => bootstrap::user(id, secret, now, objects),
         None => tokens.authenticate_on(peer, &token, now, objects),
@@ -57,6 +53,71 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
     match found {
         Some(user) => Identity::User(user),
         None => Identity::Refused,
+    }
+}
+
+fn bearer(headers: &HeaderMap) -> Option<String> {
+    let in_header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
+        let (scheme, token) = value.trim().split_once(' ')?;
+        // Other schemes are ignored, as in Kubernetes.
+        (scheme.eq_ignore_ascii_case("bearer") && !token.trim().is_empty()).then(|| token.trim().to_owned())
+    });
+    in_header.or_else(|| upgrade::wanted(headers).and_then(|_| upgrade::bearer(headers)))
+}
+
+impl Gateway {
+    /// The authenticated user, and whether the path is open to anybody.
+    pub(crate) async fn identify(
+        &self,
+        peer: &Peer,
+        headers: &HeaderMap,
+        info: &RequestInfo<'_>,
+    ) -> Result<(Arc<User>, bool), Status> {
+        let identity = || authenticate(peer, headers, &self.tokens, &StoredObjects(&self.machinery), self.now());
+        match identity() {
+            Identity::User(user) => return Ok((user, self.is_open(info))),
+            // The cluster's own credentials come first, so they never wait for a provider.
+            Identity::Refused if matches!(peer.certificate, PeerCertificate::None) => {
+                if let Some(token) = bearer(headers)
+                    && let Some(result) = Box::pin(self.login.authenticate(&token)).await
+                {
+                    return result.map(|user| (user, self.is_open(info))).map_err(|_| Status::unauthorized());
+                }
+            }
+            Identity::Refused | Identity::Anonymous => {}
+        }
+        let decided = self.decide(|| match identity() {
+            Identity::User(user) => Ok((user, self.is_open(info))),
+            Identity::Anonymous => self.anonymous(info),
+            Identity::Refused => Err(Status::unauthorized()),
+        });
+        decided.await
+    }
+
+    fn is_open(&self, info: &RequestInfo<'_>) -> bool {
+        let below = |open: &String| {
+            info.path.strip_prefix(open.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        let listed = match info.resource {
+            None => self.anonymous_paths.iter().any(below),
+            Some(_) => self.anonymous_paths.iter().any(|open| *open == info.path),
+        };
+        listed && matches!(info.verb, "get" | "head")
+    }
+
+    /// [`Gateway::identify`] for a request without credentials.
+    fn anonymous(&self, info: &RequestInfo<'_>) -> Result<(Arc<User>, bool), Status> {
+        let open = self.is_open(info);
+        if !self.login.allows_anonymous(info.path).unwrap_or(open) {
+            return Err(Status::unauthorized());
+        }
+        let groups = vec!["system:unauthenticated".to_owned()];
+        let user = User { name: "system:anonymous".to_owned(), groups, ..User::default() };
+        if !open {
+            // Already here: later the connection counts as a user's, and some routes are open to all users.
+            self.authorize(&user, &info.attributes())?;
+        }
+        Ok((Arc::new(user), open))
     }
 }
 

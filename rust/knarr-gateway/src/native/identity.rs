@@ -1,21 +1,36 @@
 //! authentication.k8s.io: SelfSubjectReview (who am I?) and TokenReview (whose token is this?).
 
-use knarr_base::User;
+use std::sync::Weak;
+
+use knarr_base::{BoxFuture, User};
 use knarr_machinery::Status;
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, value};
 
-use super::{Route, texts};
+use super::{Form, Route, admitted, reply, stopped, texts};
 use crate::authn::StoredObjects;
-use crate::cold::ColdRequest;
+use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
 
 const VERSION: &str = "authentication.k8s.io/v1";
 
-pub const ROUTES: &[Route] = &[
-    ("/apis/authentication.k8s.io/v1/selfsubjectreviews", VERSION, "SelfSubjectReview", of_oneself),
-    ("/apis/authentication.k8s.io/v1/tokenreviews", VERSION, "TokenReview", of_token),
-];
+pub const ROUTES: &[Route] =
+    &[("/apis/authentication.k8s.io/v1/selfsubjectreviews", VERSION, "SelfSubjectReview", of_oneself)];
+pub const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
+const TOKEN_REVIEW: Form = Form { api_version: VERSION, older: &[], kind: "TokenReview" };
+
+/// Unlike the other reviews, this one may wait: for the keys of an OIDC provider.
+pub struct TokenReviews(pub Weak<Gateway>);
+
+impl ColdHandler for TokenReviews {
+    fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
+        let gateway = self.0.upgrade();
+        Box::pin(async move {
+            let gateway = gateway.ok_or_else(stopped)?;
+            Ok(reply(of_token(&gateway, &request).await))
+        })
+    }
+}
 
 fn of_oneself(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     let now = Timestamp { seconds: gateway.now(), nanos: 0 }.rfc3339();
@@ -24,26 +39,32 @@ fn of_oneself(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> R
     Ok(())
 }
 
-fn of_token(gateway: &Gateway, _: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+async fn of_token(gateway: &Gateway, request: &ColdRequest) -> Result<(&'static str, Vec<u8>), Status> {
+    let mut review = admitted(gateway, request, TOKEN_REVIEW).await?;
     let token = review.str_at(&["spec", "token"]);
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
     }
     let audiences = texts(review.path(&["spec", "audiences"]));
-    let objects = StoredObjects(&gateway.machinery);
-    let status = match gateway.tokens.review(token, &audiences, gateway.now(), &objects) {
-        Some((user, audiences)) => value!({
+    let own = gateway.tokens.review(token, &audiences, gateway.now(), &StoredObjects(&gateway.machinery));
+    let reviewed = match own {
+        Some(found) => Some(Ok(found)),
+        None => gateway.login.review(token, &audiences).await,
+    };
+    let status = match reviewed {
+        Some(Ok((user, audiences))) => value!({
             "authenticated": true,
             "user": (user_info(&user)),
             "audiences": (audiences.iter().map(String::as_str).collect::<Value>())
         }),
+        Some(Err(why)) => value!({ "user": {}, "error": (format!("[invalid bearer token, oidc: {why}]")) }),
         None => value!({ "user": {}, "error": "invalid bearer token" }),
     };
     if review.path(&["metadata"]).is_none() {
         review.set_path(&["metadata"], value!({}));
     }
     review.set_path(&["status"], status);
-    Ok(())
+    TOKEN_REVIEW.encode(gateway, request, &review)
 }
 
 /// UserInfo, without empty fields.

@@ -34,6 +34,7 @@ pub fn serve(gateway: &Arc<Gateway>) {
         let handler = Native { gateway: Arc::downgrade(gateway), form, answer: *answer };
         gateway.cold.add("POST", path, Arc::new(handler));
     }
+    gateway.cold.add("POST", identity::TOKEN_REVIEWS, Arc::new(identity::TokenReviews(Arc::downgrade(gateway))));
     gateway.cold.add("POST", eviction::PATH, Arc::new(eviction::Evictions(Arc::downgrade(gateway))));
 }
 
@@ -68,12 +69,18 @@ async fn answered(
     form: Form,
     answer: Answer,
 ) -> Result<(&'static str, Vec<u8>), Status> {
+    let mut object = admitted(gateway, request, form).await?;
+    answer(gateway, request, &mut object)?;
+    form.encode(gateway, request, &object)
+}
+
+/// The object in a request, after admission.
+async fn admitted(gateway: &Gateway, request: &ColdRequest, form: Form) -> Result<Value, Status> {
     reject_table(request)?;
     is_dry_run(request)?;
     let mut object = form.decode(gateway, request)?;
     gateway.review_posted(request, &mut object).await?;
-    answer(gateway, request, &mut object)?;
-    form.encode(gateway, request, &object)
+    Ok(object)
 }
 
 /// These objects have no columns. Errors: 406 if the client accepts nothing but a Table.

@@ -6,8 +6,10 @@
 //! pod-security.kubernetes.io/warn: restricted             warns whoever creates such pods or templates
 //! pod-security.kubernetes.io/audit: restricted            accepted, but has no effect
 //! ```
+//! The cluster's [`Defaults`] count for each label that is missing. [`Exemptions`] are not checked at all.
 
 mod checks;
+mod policy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,92 +20,13 @@ use knarr_value::Value;
 use serde::Deserialize;
 
 use crate::pod_security::checks::{Violation, violations};
+use crate::pod_security::policy::{Defaults, Level, Policy, Standard};
 use crate::{list, plugin, text};
 
 pub const NATIVES: Natives = Natives { plugins: &[("PodSecurity", plugin::<PodSecurity>)], ..Natives::NONE };
 
-const LABEL: &str = "pod-security.kubernetes.io/";
 /// How many pods are checked when the level of a namespace changes.
 const PODS_MAX: usize = 3000;
-
-/// The levels; a lower value is stricter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
-    Privileged,
-    Baseline,
-    Restricted,
-}
-
-const LEVELS: [(&str, Level); 3] =
-    [("privileged", Level::Privileged), ("baseline", Level::Baseline), ("restricted", Level::Restricted)];
-
-/// A level and the version (1.x) of its checks; None: the newest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standard {
-    level: Level,
-    version: Option<u32>,
-}
-
-impl std::fmt::Display for Standard {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let name = LEVELS.iter().find(|(_, level)| *level == self.level).map_or("", |(name, _)| name);
-        match self.version {
-            Some(minor) => write!(f, "{name}:v1.{minor}"),
-            None => write!(f, "{name}:latest"),
-        }
-    }
-}
-
-/// The policy in a namespace's labels.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Policy {
-    enforce: Standard,
-    warn: Standard,
-}
-
-/// The policy of a namespace, and the errors in its labels. An invalid level counts as the strictest one for enforcing,
-/// and as the mildest one for warnings.
-fn policy(namespace: &Value) -> (Policy, Vec<FieldError>) {
-    let labels = namespace.path(&["metadata", "labels"]).unwrap_or(&NULL);
-    let mut errors = Vec::new();
-    let mut read = |mode: &str, fallback: Level| {
-        let label = |suffix: &str| format!("{LABEL}{mode}{suffix}");
-        let mut wrong = |key: &str, value: &str, detail: &str| {
-            errors.push(FieldError::invalid(format!("metadata.labels[{key}]"), value, detail));
-        };
-        let (key, version_key) = (label(""), label("-version"));
-        let given = labels.get(&key).and_then(Value::as_str);
-        let level = given.map(|given| match LEVELS.iter().find(|(name, _)| *name == given) {
-            Some((_, level)) => (*level, true),
-            None => {
-                wrong(&key, given, "must be one of privileged, baseline, restricted");
-                (fallback, false)
-            }
-        });
-        let version = labels.get(&version_key).and_then(Value::as_str);
-        let minor = version.filter(|version| *version != "latest").and_then(|version| {
-            let minor = version.strip_prefix("v1.").filter(|minor| {
-                minor.bytes().all(|b| b.is_ascii_digit()) && (*minor == "0" || !minor.starts_with('0'))
-            });
-            let minor = minor.and_then(|minor| minor.parse::<u32>().ok());
-            if minor.is_none() {
-                wrong(&version_key, version, "must be \"latest\" or \"v1.x\"");
-            }
-            minor
-        });
-        (level, minor, version.is_some())
-    };
-    let (enforced, enforced_version, _) = read("enforce", Level::Restricted);
-    read("audit", Level::Privileged);
-    let (warned, warned_version, has_version) = read("warn", Level::Privileged);
-    let enforce = Standard { level: enforced.map_or(Level::Privileged, |(level, _)| level), version: enforced_version };
-    let mut warn = Standard { level: warned.map_or(Level::Privileged, |(level, _)| level), version: warned_version };
-    // An enforced level also causes warnings, unless the labels set another one for them.
-    if warned.is_none() && enforced.is_some_and(|(level, valid)| valid && level > warn.level) {
-        warn = Standard { level: enforce.level, version: if has_version { warn.version } else { enforce.version } };
-    }
-    (Policy { enforce, warn }, errors)
-}
 
 /// All violations of a pod, in one line.
 fn told(violations: &[Violation]) -> String {
@@ -114,9 +37,59 @@ fn told(violations: &[Violation]) -> String {
     lines.collect::<Vec<_>>().join(", ")
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PodSecurity {}
+/// The settings are those of a PodSecurityConfiguration.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PodSecurity {
+    defaults: Defaults,
+    exemptions: Exemptions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+struct Exemptions {
+    usernames: BTreeSet<String>,
+    namespaces: BTreeSet<String>,
+    runtime_classes: BTreeSet<String>,
+}
+
+impl PodSecurity {
+    /// The policy of a namespace, and the errors in its labels.
+    fn policy(&self, namespace: &Value) -> (Policy, Vec<FieldError>) {
+        self.defaults.0.with_labels(policy::labels(namespace))
+    }
+
+    /// Why a pod or template is not checked.
+    fn exemption(&self, request: &AdmissionRequest<'_>, pod: &Value) -> Option<&'static str> {
+        if self.exemptions.namespaces.contains(request.namespace) {
+            Some("namespace")
+        } else if self.exemptions.usernames.contains(request.user.name.as_str()) {
+            Some("user")
+        } else {
+            self.has_exempt_runtime_class(pod).then_some("runtimeClass")
+        }
+    }
+
+    fn has_exempt_runtime_class(&self, pod: &Value) -> bool {
+        self.exemptions.runtime_classes.contains(pod.str_at(&["spec", "runtimeClassName"]))
+    }
+
+    fn namespace_warnings(&self, old: Option<&Value>, namespace: &Value, reads: Reads<'_>) -> Vec<String> {
+        let (name, policy) = (metadata::name(namespace), self.policy(namespace).0);
+        if old.is_some_and(|old| !is_stricter(policy.enforce, self.policy(old).0.enforce)) {
+            return Vec::new();
+        }
+        if !self.exemptions.namespaces.contains(name) {
+            let pods = all(reads, "pods").filter(|pod| !self.has_exempt_runtime_class(pod));
+            return existing_pods(name, policy.enforce, pods.collect());
+        }
+        let ignored = policy.labelled(&self.defaults.0, policy::labels(namespace));
+        let warning = |ignored| {
+            format!("namespace \"{name}\" is exempt from Pod Security, and the policy ({ignored}) will be ignored")
+        };
+        ignored.map(warning).into_iter().collect()
+    }
+}
 
 /// The pod in a request, or its template for pods.
 fn pod_of<'v>(request: &AdmissionRequest<'_>, object: &'v Value) -> Option<&'v Value> {
@@ -162,7 +135,7 @@ impl Plugin for PodSecurity {
                 reads.push(Read::new("", "namespaces", "", request.namespace));
             }
         } else if let (Pass::Warn, Some(old)) = (pass, request.old)
-            && is_stricter(policy(object).0.enforce, policy(old).0.enforce)
+            && is_stricter(self.policy(object).0.enforce, self.policy(old).0.enforce)
         {
             reads.push(Read::new("", "pods", metadata::name(object), ""));
         }
@@ -173,15 +146,18 @@ impl Plugin for PodSecurity {
             return Ok(());
         }
         if request.resource == "namespaces" {
-            let errors = policy(object).1;
-            let known = request.old.is_some_and(|old| policy(old).1 == errors);
+            let errors = self.policy(object).1;
+            let known = request.old.is_some_and(|old| self.policy(old).1 == errors);
             return if errors.is_empty() || known { Ok(()) } else { Err(invalid(object, &errors)) };
         }
         let Some(namespace) = found(reads, "namespaces", request.namespace).filter(|_| request.resource == "pods")
         else {
             return Ok(());
         };
-        let Standard { level, version } = policy(namespace).0.enforce;
+        if self.exemption(request, object).is_some() {
+            return Ok(());
+        }
+        let Standard { level, version } = self.policy(namespace).0.enforce;
         let violations = violations(object, level, version);
         if violations.is_empty() {
             return Ok(());
@@ -195,11 +171,14 @@ impl Plugin for PodSecurity {
             return Vec::new();
         }
         if request.resource == "namespaces" {
-            return existing_pods(object, all(reads, "pods").collect());
+            return self.namespace_warnings(request.old, object, reads);
         }
         let namespace = found(reads, "namespaces", request.namespace);
         let (Some(namespace), Some(pod)) = (namespace, pod_of(request, object)) else { return Vec::new() };
-        let standard = policy(namespace).0.warn;
+        if self.exemption(request, pod).is_some() {
+            return Vec::new();
+        }
+        let standard = self.policy(namespace).0.warn;
         let violations = violations(pod, standard.level, standard.version);
         match violations.is_empty() {
             true => Vec::new(),
@@ -226,8 +205,7 @@ fn invalid(namespace: &Value, errors: &[FieldError]) -> Denied {
 
 /// The violations of a new level by existing pods. Of the pods with the same controller, only the first is checked at
 /// first.
-fn existing_pods(namespace: &Value, pods: Vec<&Value>) -> Vec<String> {
-    let standard = policy(namespace).0.enforce;
+fn existing_pods(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let (first, others): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {
         let owners = pod.path(&["metadata", "ownerReferences"]).and_then(Value::as_list).unwrap_or(&[]);
@@ -251,8 +229,7 @@ fn existing_pods(namespace: &Value, pods: Vec<&Value>) -> Vec<String> {
     }
     if !found.is_empty() {
         lines.push(format!(
-            "existing pods in namespace \"{}\" violate the new PodSecurity enforce level \"{standard}\"",
-            metadata::name(namespace)
+            "existing pods in namespace \"{namespace}\" violate the new PodSecurity enforce level \"{standard}\""
         ));
     }
     let mut each: Vec<String> = found

@@ -1,6 +1,7 @@
 //! Service: preparation, rules, table cells, and allocation of its addresses and ports.
 
 mod allocation;
+mod external_ips;
 mod prepare;
 mod rules;
 
@@ -32,6 +33,7 @@ pub const NATIVES: Natives = Natives {
         ("service.externalIP", service_external_ip),
         ("service.ports", service_ports),
     ],
+    plugins: &[("DenyServiceExternalIPs", crate::plugin::<external_ips::Deny>)],
     behaviors: &[("service", behavior::<allocation::Services>)],
     ..Natives::NONE
 };

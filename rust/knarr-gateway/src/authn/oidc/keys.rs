@@ -1,0 +1,213 @@
+//! The signing keys of one provider, kept current by a task. While the provider is down, the last keys stay in use.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Incoming;
+use knarr_value::{Value, json};
+use rustls::ClientConfig;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::items;
+use super::jwt::{Jwt, Key};
+use crate::proxy::locate::Address;
+use crate::{log, outbound};
+
+/// Between two fetches that nobody asked for. A key that the provider has withdrawn works for at most this long.
+const REFRESH: Duration = Duration::from_secs(300);
+/// The same after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+/// The least time between two fetches. Anybody can cause one, with a token that names an unknown key.
+const PAUSE: Duration = Duration::from_secs(1);
+/// For both documents together.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request waits for new keys.
+const WAIT: Duration = Duration::from_secs(10);
+/// Requests that wait for one provider. Further ones are rejected at once.
+const WAITING_MAX: usize = 1024;
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+const REDIRECTS_MAX: usize = 10;
+
+/// Where a provider publishes its keys.
+pub struct Source {
+    issuer: String,
+    discovery: String,
+    tls: Arc<ClientConfig>,
+}
+
+/// The result of the fetches so far.
+#[derive(Default)]
+struct Fetched {
+    count: u64,
+    keys: Arc<Vec<Key>>,
+    /// Of the last one; empty if it succeeded.
+    error: String,
+}
+
+struct Shared {
+    source: Source,
+    requested: Notify,
+    /// The number of fetches that have begun.
+    started: AtomicU64,
+    fetched: watch::Sender<Fetched>,
+}
+
+pub struct KeySet {
+    shared: Arc<Shared>,
+    waiting: Semaphore,
+    task: AbortHandle,
+}
+
+impl Drop for KeySet {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl KeySet {
+    pub fn start(source: Source, runtime: &Handle) -> Self {
+        let fetched = watch::Sender::new(Fetched::default());
+        let shared = Arc::new(Shared { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
+        let task = runtime.spawn(shared.clone().keep_current()).abort_handle();
+        Self { shared, waiting: Semaphore::new(WAITING_MAX), task }
+    }
+
+    pub fn issuer(&self) -> &str {
+        &self.shared.source.issuer
+    }
+
+    /// The issuer, the number of keys, and the error of the last fetch.
+    pub fn status(&self) -> (String, usize, String) {
+        let fetched = self.shared.fetched.borrow();
+        (self.issuer().to_owned(), fetched.keys.len(), fetched.error.clone())
+    }
+
+    /// Checks the signature. If no key fits, the provider may have a new one, so this waits for another fetch.
+    pub async fn verify(&self, jwt: &Jwt<'_>) -> Result<(), String> {
+        let mut fetched = self.shared.fetched.subscribe();
+        // A fetch that has begun already may be older than the token's key.
+        let stale = self.shared.started.load(Ordering::SeqCst);
+        let _permit = match self.fits(jwt) {
+            true => return Ok(()),
+            false => self.waiting.try_acquire().map_err(|_| "too many requests wait for the provider's keys")?,
+        };
+        self.shared.requested.notify_one();
+        let waited = timeout(WAIT, async {
+            loop {
+                let _ = fetched.changed().await; // cannot fail: `self` holds the sender
+                let (count, error) = {
+                    let last = fetched.borrow_and_update();
+                    (last.count, last.error.clone())
+                };
+                match self.fits(jwt) {
+                    true => return Ok(()),
+                    false if count <= stale => {}
+                    false if error.is_empty() => return Err("failed to verify signature".to_owned()),
+                    false => return Err(format!("fetching keys: {error}")),
+                }
+            }
+        });
+        waited.await.unwrap_or_else(|_| Err("fetching keys: the provider does not respond".to_owned()))
+    }
+
+    fn fits(&self, jwt: &Jwt<'_>) -> bool {
+        let keys = self.shared.fetched.borrow().keys.clone();
+        keys.iter().any(|key| jwt.is_signed_by(key))
+    }
+}
+
+impl Shared {
+    async fn keep_current(self: Arc<Self>) {
+        loop {
+            self.started.fetch_add(1, Ordering::SeqCst);
+            let result = timeout(FETCH_TIMEOUT, self.source.keys()).await;
+            let result = result.unwrap_or_else(|_| Err(format!("no response in {} s", FETCH_TIMEOUT.as_secs())));
+            let interval = if result.is_ok() { REFRESH } else { RETRY };
+            if let Some(error) = result.as_ref().err().filter(|error| self.fetched.borrow().error != **error) {
+                let message = "the keys of an OIDC provider could not be fetched";
+                log::line("warning", message, &[("issuer", &self.source.issuer), ("error", error)]);
+            }
+            self.fetched.send_modify(|fetched| {
+                fetched.count += 1;
+                match result {
+                    Ok(keys) => (fetched.keys, fetched.error) = (Arc::new(keys), String::new()),
+                    Err(error) => fetched.error = error,
+                }
+            });
+            sleep(PAUSE).await;
+            let _ = timeout(interval, self.requested.notified()).await; // either is a reason to fetch
+        }
+    }
+}
+
+impl Source {
+    /// discovery: the URL of the discovery document; empty for the usual one.
+    pub fn new(issuer: &str, discovery: &str, tls: Arc<ClientConfig>) -> Self {
+        let discovery = match discovery {
+            "" => format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer)),
+            given => given.to_owned(),
+        };
+        Self { issuer: issuer.to_owned(), discovery, tls }
+    }
+
+    async fn keys(&self) -> Result<Vec<Key>, String> {
+        let discovery = self.document(&self.discovery).await?;
+        let issuer = discovery.str_at(&["issuer"]);
+        if issuer != self.issuer {
+            return Err(format!("the provider calls itself {issuer:?}, not {:?}", self.issuer));
+        }
+        let url = discovery.str_at(&["jwks_uri"]);
+        let set = self.document(url).await?;
+        if set.get("keys").and_then(Value::as_list).is_none() {
+            return Err(format!("GET {url:?}: not a set of keys"));
+        }
+        Ok(items(&set, &["keys"]).iter().filter_map(Key::parse).collect())
+    }
+
+    async fn document(&self, url: &str) -> Result<Value, String> {
+        self.follow(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))
+    }
+
+    async fn follow(&self, mut url: String) -> Result<Value, String> {
+        for _ in 0..=REDIRECTS_MAX {
+            let (host, response) = self.get(&url).await?;
+            let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
+            if let Some(location) = location.filter(|_| response.status().is_redirection()) {
+                url = if location.starts_with('/') { format!("https://{host}{location}") } else { location.to_owned() };
+            } else if response.status() == StatusCode::OK {
+                let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await;
+                let body = body.map_err(|error| error.to_string())?.to_bytes();
+                return json::from_slice(&body).map_err(|error| format!("not JSON: {error}"));
+            } else {
+                return Err(response.status().to_string());
+            }
+        }
+        Err("too many redirects".to_owned())
+    }
+
+    /// The URL's host with its port, and the response.
+    async fn get(&self, url: &str) -> Result<(String, Response<Incoming>), String> {
+        let url = knarr_cel::url::reference(url)?;
+        if url.scheme != "https" {
+            return Err("the URL's scheme must be https".to_owned());
+        }
+        let port = if url.port().is_empty() { Ok(443) } else { url.port().parse() };
+        let address = Address { host: url.hostname().to_owned(), port: port.map_err(|_| "invalid port")? };
+        let path = Some(url.escaped_path()).filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned());
+        let target = url.query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
+        let request = Request::get(target).header(HOST, &url.host).header(USER_AGENT, "knarr");
+        let request = request.header(ACCEPT, "application/json, */*").body(Empty::<Bytes>::new());
+        let request = request.map_err(|error| error.to_string())?;
+        let mut sender = outbound::connect(&address, &address.host, self.tls.clone()).await?;
+        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+        Ok((url.host, response))
+    }
+}

@@ -1,0 +1,248 @@
+//! From the claims of a verified token to a user: the mappings and validation rules of one `jwt` entry.
+
+use std::sync::Arc;
+
+use knarr_base::User;
+use knarr_cel::escape::escape;
+use knarr_cel::schema::{DYNAMIC, Decl, Merge, Property};
+use knarr_cel::{Expression, Type, Val, Variable};
+use knarr_value::{Map, Value, value};
+
+use super::items;
+use super::jwt::strings;
+
+/// Kubernetes' limit for one evaluation.
+const COST_MAX: u64 = 1_000_000;
+const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+const AUTHENTICATED: &str = "system:authenticated";
+
+struct Cel {
+    source: String,
+    expression: Expression,
+}
+
+/// Where a part of the user comes from.
+enum Part {
+    Nothing,
+    Claim { name: String, prefix: String },
+    Computed(Cel),
+}
+
+pub struct Mapping {
+    username: Part,
+    groups: Part,
+    uid: Part,
+    extra: Vec<(String, Cel)>,
+    /// Claims, and the values that they must have.
+    required: Vec<(String, String)>,
+    /// Conditions and their messages.
+    claim_rules: Vec<(Cel, String)>,
+    user_rules: Vec<(Cel, String)>,
+}
+
+fn claims_variable() -> Variable {
+    Variable { name: "claims", decl: Arc::new(Decl::map(Arc::new(DYNAMIC.clone()), None)), optional: false }
+}
+
+fn user_variable() -> Variable {
+    let text = Arc::new(Decl::string("", None, None));
+    let texts = Arc::new(Decl::list(text.clone(), None, Merge::Atomic));
+    let extra = Arc::new(Decl::map(texts.clone(), None));
+    let fields = [("username", text.clone()), ("uid", text), ("groups", texts), ("extra", extra)];
+    let decl = Decl::object(fields.map(|(name, decl)| Property { name, decl, always: true }));
+    Variable { name: "user", decl: Arc::new(decl), optional: false }
+}
+
+impl Cel {
+    fn compile(source: &str, variable: Variable, field: &str) -> Result<Self, String> {
+        let expression = Expression::compile(source, &[variable]).map_err(|error| format!("{field}: {error}"))?;
+        Ok(Self { source: source.to_owned(), expression })
+    }
+
+    /// The rules of a list that have an expression.
+    fn rules(entry: &Value, list: &str, variable: fn() -> Variable) -> Result<Vec<(Self, String)>, String> {
+        let mut rules = Vec::new();
+        for (index, rule) in items(entry, &[list]).iter().enumerate() {
+            let (source, field) = (rule.str_at(&["expression"]), format!("{list}[{index}].expression"));
+            if source.is_empty() {
+                continue;
+            }
+            let cel = Self::compile(source, variable(), &field)?;
+            if !matches!(cel.expression.result(), Type::Bool) {
+                return Err(format!("{field}: must evaluate to bool"));
+            }
+            rules.push((cel, rule.str_at(&["message"]).to_owned()));
+        }
+        Ok(rules)
+    }
+
+    /// convert: None if the result has the wrong type; `expected` names the right one.
+    fn evaluate<T>(&self, input: &Value, expected: &str, convert: impl Fn(&Val<'_>) -> Option<T>) -> Result<T, String> {
+        let input = as_cel_sees_it(input, self.source.contains("__"));
+        let outcome = self.expression.evaluate(vec![Val::dynamic(&input)], COST_MAX);
+        let result = outcome.value.map_err(|why| format!("expression '{}' resulted in error: {why}", self.source))?;
+        convert(&result).ok_or_else(|| format!("expression '{}' must return {expected}", self.source))
+    }
+
+    fn string(&self, input: &Value) -> Result<String, String> {
+        self.evaluate(input, "a string", text)
+    }
+
+    /// Without empty strings.
+    fn strings(&self, input: &Value) -> Result<Vec<String>, String> {
+        let mut found = self.evaluate(input, "a string or a list of strings", |result| match result {
+            Val::Null => Some(Vec::new()),
+            Val::List(list) => list.iter().map(|item| text(&item.ok()?)).collect(),
+            other => Some(vec![text(other)?]),
+        })?;
+        found.retain(|one| !one.is_empty());
+        Ok(found)
+    }
+}
+
+fn text(value: &Val<'_>) -> Option<String> {
+    if let Val::Str(text) = value { Some((**text).to_owned()) } else { None }
+}
+
+/// All numbers are doubles. escaped: the key `a.b` can also be selected as `a__dot__b`.
+fn as_cel_sees_it(value: &Value, escaped: bool) -> Value {
+    match value {
+        Value::Int(number) => Value::Float(*number as f64),
+        Value::List(items) => Value::List(items.iter().map(|item| as_cel_sees_it(item, escaped)).collect()),
+        Value::Map(map) => {
+            let mut seen: Map = map.iter().map(|(key, item)| (key.clone(), as_cel_sees_it(item, escaped))).collect();
+            for key in map.keys().filter(|_| escaped) {
+                if let Some(alias) = escape(key).filter(|alias| alias != key) {
+                    seen.insert(alias, seen.get(key).cloned());
+                }
+            }
+            Value::Map(seen)
+        }
+        other => other.clone(),
+    }
+}
+
+fn require(rules: &[(Cel, String)], input: &Value) -> Result<(), String> {
+    for (rule, message) in rules {
+        if !rule.evaluate(input, "a boolean", |result| Some(matches!(result, Val::Bool(true))))? {
+            return Err(format!("validation expression '{}' failed: {message}", rule.source));
+        }
+    }
+    Ok(())
+}
+
+fn string_claim<'v>(claims: &'v Value, name: &str) -> Result<&'v str, String> {
+    let claim = claims.get(name).ok_or_else(|| format!("claim {name:?} is not present"))?;
+    claim.as_str().ok_or_else(|| format!("claim {name:?} is not a string"))
+}
+
+impl Part {
+    fn compile(entry: &Value, part: &str) -> Result<Self, String> {
+        let text = |field: &str| entry.str_at(&["claimMappings", part, field]);
+        Ok(match (text("claim"), text("expression")) {
+            ("", "") => Self::Nothing,
+            (name, "") => Self::Claim { name: name.to_owned(), prefix: text("prefix").to_owned() },
+            (_, source) => {
+                Self::Computed(Cel::compile(source, claims_variable(), &format!("claimMappings.{part}.expression"))?)
+            }
+        })
+    }
+
+    fn string(&self, claims: &Value) -> Result<String, String> {
+        match self {
+            Self::Nothing => Ok(String::new()),
+            Self::Claim { name, prefix } => Ok(format!("{prefix}{}", string_claim(claims, name)?)),
+            Self::Computed(cel) => cel.string(claims),
+        }
+    }
+
+    fn strings(&self, claims: &Value) -> Result<Vec<String>, String> {
+        match self {
+            Self::Nothing => Ok(Vec::new()),
+            Self::Claim { name, prefix } => match claims.get(name) {
+                Some(claim) => {
+                    let found = strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
+                    Ok(found.iter().map(|one| format!("{prefix}{one}")).collect())
+                }
+                // A user without its groups might pass a rule that rejects one of them.
+                None if claims.path(&["_claim_names", name]).is_some() => {
+                    Err(format!("claim {name:?} is distributed, which is not supported"))
+                }
+                None => Ok(Vec::new()),
+            },
+            Self::Computed(cel) => cel.strings(claims),
+        }
+    }
+}
+
+impl Mapping {
+    /// Errors: `FIELD: reason`, with the field's path in `entry`.
+    pub fn compile(entry: &Value) -> Result<Self, String> {
+        let mut extra = Vec::new();
+        for (index, one) in items(entry, &["claimMappings", "extra"]).iter().enumerate() {
+            let field = format!("claimMappings.extra[{index}].valueExpression");
+            let cel = Cel::compile(one.str_at(&["valueExpression"]), claims_variable(), &field)?;
+            extra.push((one.str_at(&["key"]).to_owned(), cel));
+        }
+        let required = items(entry, &["claimValidationRules"]).iter().filter_map(|rule| {
+            let claim = Some(rule.str_at(&["claim"])).filter(|claim| !claim.is_empty())?;
+            Some((claim.to_owned(), rule.str_at(&["requiredValue"]).to_owned()))
+        });
+        Ok(Self {
+            username: Part::compile(entry, "username")?,
+            groups: Part::compile(entry, "groups")?,
+            uid: Part::compile(entry, "uid")?,
+            extra,
+            required: required.collect(),
+            claim_rules: Cel::rules(entry, "claimValidationRules", claims_variable)?,
+            user_rules: Cel::rules(entry, "userValidationRules", user_variable)?,
+        })
+    }
+
+    /// Errors: why the token is rejected.
+    pub fn user(&self, claims: &Value) -> Result<User, String> {
+        let mut user = self.mapped(claims)?;
+        for (name, required) in &self.required {
+            if string_claim(claims, name)? != required {
+                return Err(format!("required claim {name:?} does not have the value {required:?}"));
+            }
+        }
+        require(&self.claim_rules, claims)?;
+        let list = |texts: &[String]| texts.iter().map(String::as_str).collect::<Value>();
+        let extra = Value::Map(user.extra.iter().map(|(key, values)| (key.as_str(), list(values))).collect());
+        let info = value!({
+            "username": (user.name.as_str()),
+            "uid": (user.uid.as_str()),
+            "groups": (list(&user.groups)),
+            "extra": (extra)
+        });
+        require(&self.user_rules, &info)?;
+        let has_class = user.groups.iter().any(|group| group == AUTHENTICATED || group == "system:unauthenticated");
+        if !has_class && user.name != "system:anonymous" {
+            user.groups.push(AUTHENTICATED.to_owned());
+        }
+        Ok(user)
+    }
+
+    fn mapped(&self, claims: &Value) -> Result<User, String> {
+        let name = self.username.string(claims).map_err(|why| format!("username: {why}"))?;
+        if name.is_empty() {
+            return Err("the username is empty".to_owned());
+        }
+        if matches!(&self.username, Part::Claim { name, .. } if name == "email")
+            && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true))
+        {
+            return Err("email not verified".to_owned());
+        }
+        let mut extra = Vec::new();
+        if let Some(id) = claims.get("jti").and_then(Value::as_str).filter(|id| !id.is_empty()) {
+            extra.push((CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]));
+        }
+        for (key, cel) in &self.extra {
+            extra.push((key.clone(), cel.strings(claims).map_err(|why| format!("extra {key}: {why}"))?));
+        }
+        extra.retain(|(_, values)| !values.is_empty());
+        let groups = self.groups.strings(claims).map_err(|why| format!("groups: {why}"))?;
+        Ok(User { name, uid: self.uid.string(claims).map_err(|why| format!("uid: {why}"))?, groups, extra })
+    }
+}

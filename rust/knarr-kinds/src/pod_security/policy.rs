@@ -1,0 +1,140 @@
+//! Which level applies in a namespace: that of its labels, or else the cluster's default.
+
+use std::collections::BTreeMap;
+
+use knarr_schema::FieldError;
+use knarr_schema::rules::NULL;
+use knarr_value::Value;
+use serde::Deserialize;
+
+const LABEL: &str = "pod-security.kubernetes.io/";
+
+/// The levels; a higher value is stricter.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    #[default]
+    Privileged,
+    Baseline,
+    Restricted,
+}
+
+const LEVELS: [(&str, Level); 3] =
+    [("privileged", Level::Privileged), ("baseline", Level::Baseline), ("restricted", Level::Restricted)];
+
+/// A level and the version (1.x) of its checks; None: the newest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standard {
+    pub level: Level,
+    pub version: Option<u32>,
+}
+
+impl std::fmt::Display for Standard {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = LEVELS.iter().find(|(_, level)| *level == self.level).map_or("", |(name, _)| name);
+        match self.version {
+            Some(minor) => write!(f, "{name}:v1.{minor}"),
+            None => write!(f, "{name}:latest"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    pub enforce: Standard,
+    pub audit: Standard,
+    pub warn: Standard,
+}
+
+/// The policy of a namespace without labels. It is written like labels without their prefix.
+#[derive(Default, Deserialize)]
+#[serde(try_from = "BTreeMap<String, String>")]
+pub struct Defaults(pub Policy);
+
+impl TryFrom<BTreeMap<String, String>> for Defaults {
+    type Error = String;
+
+    fn try_from(given: BTreeMap<String, String>) -> Result<Self, String> {
+        let labels = Value::Map(given.iter().map(|(key, value)| (format!("{LABEL}{key}"), value.as_str())).collect());
+        let (policy, errors) = Policy::default().overridden(&labels);
+        errors.first().map_or(Ok(Self(policy)), |error| Err(error.to_string()))
+    }
+}
+
+pub fn labels(namespace: &Value) -> &Value {
+    namespace.path(&["metadata", "labels"]).unwrap_or(&NULL)
+}
+
+fn label<'v>(labels: &'v Value, mode: &str, suffix: &str) -> Option<&'v str> {
+    labels.as_map()?.iter().find_map(|(key, value)| {
+        (key.strip_prefix(LABEL)?.strip_prefix(mode)? == suffix).then(|| value.as_str()).flatten()
+    })
+}
+
+fn level(name: &str) -> Option<Level> {
+    LEVELS.iter().find(|(known, _)| *known == name).map(|(_, level)| *level)
+}
+
+fn minor(version: &str) -> Option<u32> {
+    let minor = version.strip_prefix("v1.")?;
+    let canonical = minor.bytes().all(|b| b.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
+    minor.parse().ok().filter(|_| canonical)
+}
+
+impl Policy {
+    /// The policy of a namespace with these labels, and their errors.
+    pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
+        let (mut policy, errors) = self.overridden(labels);
+        // A label's enforced level also causes warnings, unless the labels set another one for them.
+        let enforced = label(labels, "enforce", "").and_then(level);
+        if label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
+            policy.warn.level = policy.enforce.level;
+            if label(labels, "warn", "-version").is_none() {
+                policy.warn.version = policy.enforce.version;
+            }
+        }
+        (policy, errors)
+    }
+
+    /// An invalid level counts as the strictest one for enforcing, and as the mildest one otherwise.
+    fn overridden(self, labels: &Value) -> (Self, Vec<FieldError>) {
+        let mut errors = Vec::new();
+        let mut read = |mode: &str, mut standard: Standard, fallback: Level| {
+            let mut wrong = |suffix: &str, value: &str, detail: &str| {
+                errors.push(FieldError::invalid(format!("metadata.labels[{LABEL}{mode}{suffix}]"), value, detail));
+            };
+            if let Some(given) = label(labels, mode, "") {
+                standard.level = level(given).unwrap_or_else(|| {
+                    wrong("", given, "must be one of privileged, baseline, restricted");
+                    fallback
+                });
+            }
+            if let Some(given) = label(labels, mode, "-version") {
+                standard.version = minor(given);
+                if standard.version.is_none() && given != "latest" {
+                    wrong("-version", given, "must be \"latest\" or \"v1.x\"");
+                }
+            }
+            standard
+        };
+        let enforce = read("enforce", self.enforce, Level::Restricted);
+        let audit = read("audit", self.audit, Level::Privileged);
+        let warn = read("warn", self.warn, Level::Privileged);
+        (Self { enforce, audit, warn }, errors)
+    }
+
+    fn modes(&self) -> [(&'static str, Standard); 3] {
+        [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]
+    }
+
+    /// What the labels ask for, as text. None if this policy checks nothing, or the same as the default.
+    pub fn labelled(&self, default: &Policy, labels: &Value) -> Option<String> {
+        let checked = |policy: &Policy| {
+            policy.modes().into_iter().filter(|(_, one)| one.level != Level::Privileged).collect::<Vec<_>>()
+        };
+        let modes = checked(self);
+        let given =
+            modes.iter().filter(|(mode, _)| label(labels, mode, "").or(label(labels, mode, "-version")).is_some());
+        let given: Vec<String> = given.map(|(mode, standard)| format!("{mode}={standard}")).collect();
+        (!modes.is_empty() && modes != checked(default)).then(|| given.join(", "))
+    }
+}

@@ -1,0 +1,26 @@
+//! DenyServiceExternalIPs: an admission plugin that lets Services keep or drop their `externalIPs`, but not get new ones.
+
+use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Plugin, Reads};
+use knarr_value::Value;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Deny {}
+
+fn external_ips(service: &Value) -> &[Value] {
+    service.path(&["spec", "externalIPs"]).and_then(Value::as_list).unwrap_or_default()
+}
+
+impl Plugin for Deny {
+    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, _reads: Reads<'_>) -> Result<(), Denied> {
+        if request.operation == Operation::Delete || !request.subresource.is_empty() {
+            return Ok(());
+        }
+        let before = request.old.map(external_ips).unwrap_or_default();
+        match external_ips(object).iter().all(|address| before.contains(address)) {
+            true => Ok(()),
+            false => Err(request.forbidden(object, format_args!("Use of external IPs is denied by admission control"))),
+        }
+    }
+}

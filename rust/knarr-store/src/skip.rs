@@ -1,0 +1,21 @@
+//! Moves a restored state to revisions that no client has seen.
+
+use knarr_base::Revision;
+
+use crate::machine::Machine;
+use crate::types::KeySpace;
+
+impl Machine {
+    /// Adds `count` to the revision of each space, and drops all history, like etcd's `--bump-revision` with
+    /// `--mark-compacted`. Clients that saw writes after a backup then cannot continue their watches, and list again.
+    /// Only for a state that no other member shares.
+    pub fn skip_revisions(&self, count: u64) {
+        for space in KeySpace::ALL {
+            let mut guard = self.space(space).write();
+            let revision = Revision(guard.revision.0 + count);
+            guard.revision = revision;
+            guard.compact(revision);
+            guard.drop_history(usize::MAX);
+        }
+    }
+}
