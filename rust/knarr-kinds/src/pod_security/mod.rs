@@ -4,10 +4,11 @@
 //! pod-security.kubernetes.io/enforce: baseline            refuses pods that violate this level
 //! pod-security.kubernetes.io/enforce-version: v1.34       with the checks of this version; default: the newest
 //! pod-security.kubernetes.io/warn: restricted             warns whoever creates such pods or templates
-//! pod-security.kubernetes.io/audit: restricted            accepted, but has no effect
+//! pod-security.kubernetes.io/audit: restricted            notes violations in the audit event
 //! ```
 //! The cluster's [`Defaults`] count for each label that is missing. [`Exemptions`] are not checked at all.
 
+mod audit;
 mod checks;
 mod policy;
 
@@ -127,7 +128,9 @@ fn is_stricter(new: Standard, old: Standard) -> bool {
 
 impl Plugin for PodSecurity {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
-        if !matches!(pass, Pass::Validate | Pass::Warn) || !concerns(request, object) {
+        // The audit event of any update of a pod says whether its namespace is privileged.
+        let is_annotated = pass == Pass::Warn && request.resource == "pods" && request.subresource != "status";
+        if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || concerns(request, object)) {
             return;
         }
         if request.resource != "namespaces" {
@@ -166,6 +169,11 @@ impl Plugin for PodSecurity {
         Err(request.forbidden(object, format_args!("violates PodSecurity \"{standard}\": {}", told(&violations))))
     }
 
+    fn annotations(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<(String, String)> {
+        let notes = self.audit_notes(request, object, reads).into_iter();
+        notes.map(|(key, value)| ([policy::LABEL, key].concat(), value)).collect()
+    }
+
     fn warnings(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<String> {
         if !concerns(request, object) {
             return Vec::new();
@@ -187,10 +195,14 @@ impl Plugin for PodSecurity {
     }
 }
 
+fn joined(errors: &[FieldError]) -> String {
+    let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    if let [one] = &lines[..] { one.clone() } else { format!("[{}]", lines.join(", ")) }
+}
+
 fn invalid(namespace: &Value, errors: &[FieldError]) -> Denied {
     let name = metadata::name(namespace);
-    let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
-    let lines = if let [one] = &lines[..] { one.clone() } else { format!("[{}]", lines.join(", ")) };
+    let lines = joined(errors);
     let cause = |error: &FieldError| (error.reason.cause().to_owned(), error.message(), error.path.clone());
     Denied {
         code: 422,

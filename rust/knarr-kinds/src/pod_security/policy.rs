@@ -7,7 +7,7 @@ use knarr_schema::rules::NULL;
 use knarr_value::Value;
 use serde::Deserialize;
 
-const LABEL: &str = "pod-security.kubernetes.io/";
+pub const LABEL: &str = "pod-security.kubernetes.io/";
 
 /// The levels; a higher value is stricter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
