@@ -5,7 +5,6 @@ The variants take turns, and the median of each counts, because the difference i
 
 from __future__ import annotations
 
-import dataclasses
 import json
 from pathlib import Path
 
@@ -29,21 +28,19 @@ def flags_for(directory: Path, variant: str) -> list[str]:
     return [f"--audit-policy-file={directory}/policy.json", f"--audit-log-path={directory}/data/logs/audit.log"]
 
 
-def measure(directory: Path, rounds: int = ROUNDS, scale: float = 1.0) -> list[Figure]:
-    """scale: of the numbers of requests."""
-    workloads = [dataclasses.replace(each, requests=round(each.requests * scale)) for each in WORKLOADS]
+def measure(directory: Path) -> list[Figure]:
     runs: dict[str, list[list[float]]] = {variant: [] for variant in (WITHOUT, *POLICIES)}
     lost = dict.fromkeys(POLICIES, 0.0)
-    for _ in range(rounds):
+    for _ in range(ROUNDS):
         for variant, done in runs.items():
             with Knarr(directory / "data", flags_for(directory, variant)).running() as side:
                 before = processes.cpu_seconds(side.serving())
-                used = [rates.run(side, workload).server_us for workload in workloads]
+                used = [rates.run(side, workload).server_us for workload in WORKLOADS]
                 done.append([*used, processes.cpu_seconds(side.serving()) - before])
                 for backend in json.loads(side.get("/knarr/v1/audit") or b"")["backends"]:
                     lost[variant] += backend["lost"]
     medians = {variant: [processes.median(each) for each in zip(*done, strict=True)] for variant, done in runs.items()}
-    labels = [*(workload.label for workload in workloads), "all of these together"]
+    labels = [*(workload.label for workload in WORKLOADS), "all of these together"]
     figures = [
         Figure(label, "% more server CPU", {name: 100 * (medians[name][row] / base - 1) for name in POLICIES})
         for row, (label, base) in enumerate(zip(labels, medians[WITHOUT], strict=True))
