@@ -108,6 +108,9 @@ def test_three_masters(store: str, group: Group, server: Etcd, tmp_path: Path) -
     crash(third)
     assert "master m3 is down" in knarr(second, "secrets", "rotate", code=1).err
     new = status(first)["key"]
+    for master in (first, second):  # they forget the old entries, so the third needs a snapshot
+        crash(master)
+        knarr(master, "up", "--detach")
     knarr(third, "up", "--detach")
     eventually(lambda: status(third)["finished"])
     assert status(third)["key"] == new != old
@@ -122,6 +125,8 @@ def test_three_masters(store: str, group: Group, server: Etcd, tmp_path: Path) -
         knarr(third, "recover", "--force-new-cluster")
         knarr(third, "secrets", "rotate")
         check(third, names)
+        (third.data_dir / "pki" / "encryption-config.yaml").unlink()
+        eventually(lambda: "is missing" in run(KNARR, "status", "--data-dir", third.data_dir).err)
 
 
 def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Group, tmp_path: Path) -> None:
@@ -130,6 +135,10 @@ def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Grou
     master = master_in(tmp_path / "etcd")
     knarr(master, "up", "--detach", "--port", str(master.port), *server.flags)
     eventually(lambda: master.status()["cluster"]["standing"]["level"] == 5)
+    (backup := master.data_dir / "backups" / "older.tar").parent.mkdir(exist_ok=True)
+    backup.touch()
+    assert f"in plain form: {backup} on node-1" in knarr(master, "secrets", "enable", code=1).err
+    backup.unlink()
     assert "etcd is compacted" in knarr(master, "secrets", "enable").err
     assert "etcd-server/m0/member/snap/db" in holders(tmp_path, STORED)
     assert server.ctl("defrag").code == 0

@@ -1,20 +1,19 @@
-"""`knarr secrets`, and the key file in starts, joins and backups. The masters themselves carry out a change of the key
+"""`knarr secrets`, and the key file in joins and backups. The masters themselves carry out a change of the key
 (apiserver/encryption); the commands only begin it and wait."""
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from knarr.client import encryption_file
-from knarr.client.encryption_file import KeyFile
 from knarr.client.errors import ApiError
-from knarr.client.kube_file import KubeFileError
 from knarr.cluster.config import Config
 from knarr.cluster.health import call, failing_as
+from knarr.cluster.key_file import check_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
@@ -27,37 +26,6 @@ CONTINUES = "the masters continue by themselves; `knarr secrets status` shows ho
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
 Say = Callable[[str], None]
 Status = dict[str, Any]
-
-
-def key_file(config: Config) -> KeyFile:
-    return KeyFile(config.paths.pki, config.encryption_provider_config)
-
-
-@contextmanager
-def reporting_file_errors() -> Iterator[None]:
-    try:
-        yield
-    except KubeFileError as cause:
-        raise Refusal(str(cause), encryption_file.HINT) from None
-
-
-def check_key_file(config: Config) -> None:
-    """Report a missing, malformed or wrong key file before anything is changed. Raises Refusal."""
-    if not config.master:
-        if config.encryption_provider_config is not None:
-            raise Refusal("--encryption-provider-config is for masters", "leave it out")
-        return
-    file = key_file(config)
-    with reporting_file_errors():
-        file.load()
-    check_directory(config)
-
-
-def check_directory(config: Config) -> None:
-    """The directory is never created, because it may be a mount that is absent. Raises Refusal."""
-    directory = key_file(config).path.parent
-    if directory != config.paths.pki and not directory.is_dir():
-        raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")
 
 
 def backup_keys(config: Config) -> bytes | None:
@@ -96,7 +64,16 @@ def enable(config: Config, say: Say) -> Status:
     require_master(config)
     with failing_as("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    return await_finished(config, say)
+    found, patience = await_finished(config, say), Deadline(OBSTACLE_SECONDS_MAX)
+    while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
+        if patience.expired():
+            raise Refusal(
+                f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
+                "make a new backup, then delete them or move them to a safe place",
+            )
+        time.sleep(0.2)  # the masters are looking at their files again
+        found = status(config)
+    return found
 
 
 def rotate(config: Config, say: Say) -> Status:
@@ -157,6 +134,20 @@ def obstacle(config: Config, found: Status) -> Refusal | None:
                 f"the change to key {found['key']} is not finished: master {each['name']} is down",
                 f"start it, or remove it with `{remove}`; the change then finishes by itself",
             )
+    return status_problem(found)
+
+
+def status_lines(found: Status) -> list[str]:
+    """The line of `knarr status`; none if this host does not know."""
+    if not found:
+        return []
+    state = "encrypted" if found["finished"] else "the key is changing; see `knarr secrets status`"
+    return [f"secrets     {state if found['enabled'] else 'not encrypted; see `knarr secrets enable`'}"]
+
+
+def status_problem(found: Status) -> Refusal | None:
+    """For `knarr status`. A master whose key file is gone would not start again."""
+    for each in found.get("masters", ()):
         if each["problem"]:
-            return Refusal(f"master {each['name']}: {each['problem']}", f"correct that; {CONTINUES}")
+            return Refusal(f"master {each['name']}: {each['problem']}", "correct that; see docs/encryption.md")
     return None

@@ -127,9 +127,9 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
     """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
 
     def check_host() -> None:
-        from knarr.cluster import checks, encryption
+        from knarr.cluster import checks, key_file
 
-        encryption.check_key_file(config)
+        key_file.check_key_file(config)
         checks.enforce(config, say)
 
     if supervisor_of(config) is not None:
@@ -431,7 +431,7 @@ def delete_data(config: Config) -> None:
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    from knarr.cluster import rotation_state, security_status
+    from knarr.cluster import encryption, rotation_state, security_status
     from knarr.cluster.health import REJECTED, failing_tasks, get, node_conditions, probe, why_not_ready
     from knarr.cluster.renewal import listed
 
@@ -467,13 +467,14 @@ def status(config: Config) -> dict[str, Any]:
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
         "audit": audit.backends(config),
+        "encryption": json.loads(get(config, encryption.PATH) or b"{}") if config.master and ready else {},
         "security": security_status.compare(config, members.get("members", [])),
     }
 
 
 def problem(found: dict[str, Any]) -> Refusal | None:
     """The first problem in the result of `status`; it usually explains the others."""
-    from knarr.cluster import security_status
+    from knarr.cluster import encryption, security_status
 
     down = [name for name, role in found["roles"].items() if not role["running"]]
     logs = f"see {found['dataDir']}/logs"
@@ -503,7 +504,11 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal(
             f"{', '.join(lost)} does not respond", "start it, or remove it with `knarr member remove` if it is lost"
         )
-    return security_status.problem(found["security"]) or audit.problem(found["audit"])
+    return (
+        security_status.problem(found["security"])
+        or audit.problem(found["audit"])
+        or encryption.status_problem(found["encryption"])
+    )
 
 
 def described(process: Process | None, restarts: int) -> dict[str, Any]:

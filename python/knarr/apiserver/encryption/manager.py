@@ -37,7 +37,7 @@ _MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
 # What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
 _TEMPORARY_COPIES: Final = ("run/snapshot-*", "run/copied*", "run/restored*")
-_KEPT_COPIES: Final = ("store.old", "backups/*")
+_KEPT_COPIES: Final = ("store.old", "backups/*.tar")
 
 
 @contextmanager
@@ -118,6 +118,7 @@ class EncryptionManager:
         """Begin to encrypt. Returns False if that has happened before. Raises Conflict."""
         state = self._current_state()
         if state.key:
+            self._core.write({"change": encode(state.change)}, state.unchanged())  # so that all masters report anew
             return False
         if self._store.standing()["level"] < LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
@@ -233,10 +234,9 @@ class EncryptionManager:
             self._core.add_key(secret)
         if not self._state().key:
             return False, ""
-        try:
-            state = self._current_state()
-        except OSError:
-            return True, ""  # nobody leads, which others report
+        if not self._store.standing()["serves"]:
+            return True, ""  # waiting for a leader here would hold up `stop`
+        state = self._current_state()
         before = state.report(self._me())
         report = replace(before, problem="")
         try:

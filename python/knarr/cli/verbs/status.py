@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit, lifecycle, security_status
+from knarr.cluster import audit, encryption, lifecycle, security_status
 from knarr.cluster.config import load
 from knarr.cluster.rotation_state import RETIRED
 
@@ -40,6 +40,7 @@ def text(found: dict[str, Any]) -> str:
         *store(found),
         *audit.lines(found["audit"]),
         *security_status.lines(found["security"]),
+        *encryption.status_lines(found["encryption"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),

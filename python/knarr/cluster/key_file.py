@@ -1,0 +1,43 @@
+"""This host's file with the keys of encrypted Secrets, and its check before a start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from knarr.client import encryption_file
+from knarr.client.encryption_file import KeyFile
+from knarr.client.kube_file import KubeFileError
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+
+
+def key_file(config: Config) -> KeyFile:
+    return KeyFile(config.paths.pki, config.encryption_provider_config)
+
+
+@contextmanager
+def reporting_file_errors() -> Iterator[None]:
+    try:
+        yield
+    except KubeFileError as cause:
+        raise Refusal(str(cause), encryption_file.HINT) from None
+
+
+def check_key_file(config: Config) -> None:
+    """Report a missing, malformed or wrong key file before anything is changed. Raises Refusal."""
+    if not config.master:
+        if config.encryption_provider_config is not None:
+            raise Refusal("--encryption-provider-config is for masters", "leave it out")
+        return
+    file = key_file(config)
+    with reporting_file_errors():
+        file.load()
+    check_directory(config)
+
+
+def check_directory(config: Config) -> None:
+    """The directory is never created, because it may be a mount that is absent. Raises Refusal."""
+    directory = key_file(config).path.parent
+    if directory != config.paths.pki and not directory.is_dir():
+        raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")
