@@ -128,7 +128,7 @@ class Encryption:
     """Encrypts the Secrets of a store for everything that is built on it afterwards, once its record `keyring` exists.
     Keys have 32 bytes. Calls that use the store raise OSError."""
 
-    def __new__(cls, store: Store) -> Self: ...
+    def __new__(cls, store: Store) -> Encryption: ...
     @staticmethod
     def key_id(key: bytes) -> str:
         """The fingerprint by which stored values name a key."""

@@ -1,7 +1,7 @@
 """A master's store and its part in the encryption, without an API server.
 
-As a program, with a directory and `enable` or `rotate`, it carries out that change. It kills itself right after the
-first durable step that no earlier run has taken, so a series of runs dies once at every step.
+As a program, with a directory and `enable` or `rotate`, it carries out that change in one child after another. Each
+kills itself right after the first durable step that no earlier one has taken, so one dies at every step.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from knarr.client.encryption_file import KeyFile
 from polling import eventually
 
 SECRETS = b"core/secrets/"
+RUNS_MAX = 30
 
 
 class Member:
@@ -102,4 +103,10 @@ def main(directory: Path, change: str, previous_key: str) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), *sys.argv[2:])
+    for _ in range(RUNS_MAX):
+        if (child := os.fork()) == 0:
+            main(Path(sys.argv[1]), *sys.argv[2:])
+            sys.exit(0)
+        if (code := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])) != -signal.SIGKILL:
+            sys.exit(code)
+    sys.exit("the change makes no progress")

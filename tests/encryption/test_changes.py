@@ -3,7 +3,6 @@ stores without API servers (members.py), whose files are searched."""
 
 from __future__ import annotations
 
-import signal
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -46,9 +45,7 @@ def test_kill_9_after_every_step_loses_nothing(tmp_path: Path) -> None:
     key, old = "", PLAIN
     for change in ("enable", "rotate"):
         command = (sys.executable, "-m", "encryption.members", member.directory, change, key)
-        for _ in range(20):
-            if (done := run(*command, PYTHONPATH=str(ROOT / "tests"))).code != -signal.SIGKILL:
-                break
+        done = run(*command, PYTHONPATH=str(ROOT / "tests"))
         assert done.code == 0, done.err
         steps = (tmp_path / f"{change}.steps").read_text()
         for step in ("encryption-config.yaml", "encryption-key.id", "'keyring'", "rewrite", "'rewritten'", "purge"):
