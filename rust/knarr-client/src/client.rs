@@ -101,11 +101,12 @@ impl Client {
         Ok(Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) })
     }
 
-    /// A client for the same servers with the same credentials, but its own connections.
+    /// A client for the same servers with the same credentials, but its own connections. Clients with consecutive
+    /// numbers use all servers evenly, also after one has failed.
     #[must_use]
-    pub fn apart(&self) -> Self {
+    pub fn spread(&self, number: usize) -> Self {
         let Inner { pool, credentials, headers, .. } = &*self.inner;
-        let pool = Arc::new(Pool::new(pool.dialer.clone(), pool.servers.clone()));
+        let pool = Arc::new(Pool::new(pool.dialer.clone(), in_order_of(number, pool.servers.clone())));
         let (credentials, headers) = (credentials.clone(), headers.clone());
         Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) }
     }
@@ -295,6 +296,14 @@ impl Client {
     }
 }
 
+/// The order in which the client with this number tries the servers. There is at least one.
+fn in_order_of<T>(number: usize, mut servers: Vec<T>) -> Vec<T> {
+    let count = servers.len();
+    servers.rotate_left(number % count);
+    servers[1..].rotate_left(number / count % (count - 1).max(1));
+    servers
+}
+
 fn retry_after(response: &Response<Incoming>) -> Option<u64> {
     response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()
 }
@@ -354,6 +363,14 @@ impl Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_clients_of_a_failed_server_spread_over_the_others() {
+        let orders: Vec<String> =
+            (0..6).map(|number| in_order_of(number, vec!['a', 'b', 'c']).iter().collect()).collect();
+        assert_eq!(orders, ["abc", "bca", "cab", "acb", "bac", "cba"]);
+        assert_eq!(in_order_of(7, vec!['a']), ['a']);
+    }
 
     #[test]
     fn a_warning_is_unquoted() {

@@ -229,7 +229,8 @@ impl Fleet {
     fn connection(&self) -> Client {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
-            clients.push_back(self.client.apart());
+            let own = self.client.spread(clients.len());
+            clients.push_back(own);
         } else {
             clients.rotate_left(1);
         }

@@ -99,6 +99,8 @@ pub struct Options {
     pub field_selector: Str,
     pub timeout_seconds: Option<i64>,
     pub allow_watch_bookmarks: bool,
+    /// Of a watch; Kubernetes does not have it. See [`knarr_watch::ChangedFields`].
+    pub changed_fields: Str,
     pub send_initial_events: Option<bool>,
     pub pretty: bool,
     /// `includeObject` of a Table: None, Metadata (default) or Object.
@@ -133,6 +135,7 @@ impl Options {
             "fieldSelector" => self.field_selector = value.into(),
             "timeoutSeconds" => self.timeout_seconds = Some(integer(value)?),
             "allowWatchBookmarks" => self.allow_watch_bookmarks = boolean(value),
+            "changedFields" => self.changed_fields = value.into(),
             "sendInitialEvents" => self.send_initial_events = Some(boolean(value)),
             "pretty" => self.pretty = boolean(value),
             "includeObject" => self.include_object = value.into(),

@@ -72,3 +72,20 @@ fn a_node_without_a_pod_network_takes_none() {
     assert_eq!(range(&world.ok("POST nodes", r#"{"metadata":{"name":"unknown"}}"#)), "");
     assert_eq!(range(&world.ok("POST nodes", &node("a", ""))), "10.244.0.0/24");
 }
+
+#[test]
+fn added_networks_are_used_once_the_configured_one_is_full() {
+    let world = world(24);
+    let make = |name: &str| range(&world.ok("POST nodes", &node(name, "")));
+    assert_eq!([make("a"), make("b")], ["10.244.0.0/24", ""]);
+    // Too large, too small for a node, not canonical, and no network at all.
+    let listed = "10.0.0.0/7,10.1.0.0/25,10.2.0.1/23,10.3.0.0/+23,x,10.245.0.0/23";
+    let annotations = format!(r#"{{"knarr.dev/pod-ranges":"{listed}"}}"#);
+    world.ok("POST namespaces", &format!(r#"{{"metadata":{{"name":"kube-system","annotations":{annotations}}}}}"#));
+    let waiting = range(&world.ok("PATCH nodes/b/status", r#"{"status":{"phase":"Running"}}"#));
+    assert_eq!([waiting, make("c"), make("d")], ["10.245.0.0/24", "10.245.1.0/24", ""]);
+    let said = world.fails("POST nodes", &node("e", r#","spec":{"podCIDR":"10.245.1.0/24"}"#));
+    assert!(said.contains("provided range is already allocated"), "{said}");
+    world.ok("DELETE nodes/c", "");
+    assert_eq!(make("e"), "10.245.1.0/24");
+}

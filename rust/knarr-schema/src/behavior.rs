@@ -4,6 +4,7 @@
 //! are in knarr-kinds, with the other code of their kind.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use knarr_base::WallTime;
 use knarr_value::{TypeTable, Value};
@@ -16,6 +17,8 @@ pub trait Cluster {
     fn holder(&self, key: &str) -> Option<String>;
     /// The rest of every reserved key with a prefix.
     fn held(&self, prefix: &str) -> Vec<String>;
+    /// A cluster-scoped object of the core group, as far as this server knows.
+    fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
     fn random(&self) -> u64;
 }
 

@@ -7,6 +7,7 @@
 //! the pod moved).
 
 use std::borrow::Cow;
+use std::cell::OnceCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Waker;
@@ -15,8 +16,9 @@ use hashbrown::HashMap;
 use knarr_base::Revision;
 use knarr_store::Record;
 use knarr_value::stored::StoredRef;
-use knarr_value::{FieldSelector, LabelSelector, Str};
+use knarr_value::{FieldSelector, LabelSelector, Str, Value};
 
+use crate::changed::{self, ChangedFields};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
 use crate::recent::Recent;
@@ -29,17 +31,19 @@ pub(crate) struct Selection {
     pub name: Option<Str>,
     pub labels: LabelSelector,
     pub fields: FieldSelector,
+    pub changed: Option<ChangedFields>,
 }
 
 impl Selection {
     /// Equal selections have equal texts.
     pub fn identity(&self) -> String {
         format!(
-            "{}\0{}\0{}\0{}",
+            "{}\0{}\0{}\0{}\0{}",
             self.namespace.as_deref().unwrap_or("\u{1}"),
             self.name.as_deref().unwrap_or("\u{1}"),
             self.labels,
-            self.fields
+            self.fields,
+            self.changed.as_ref().map(ToString::to_string).unwrap_or_default()
         )
     }
 
@@ -58,23 +62,39 @@ impl Selection {
     }
 }
 
-/// The new and the previous state of an object, each decoded once for all selections. None: it does not exist.
-pub(crate) struct States<'a>([Option<Option<StoredLabels<'a>>>; 2]);
+/// The new and the previous state of an object, each decoded once for all selections.
+pub(crate) struct States<'a> {
+    entry: &'a Entry,
+    /// None: it does not exist.
+    labels: [Option<Option<StoredLabels<'a>>>; 2],
+    values: OnceCell<Option<[Value; 2]>>,
+}
 
 impl<'a> States<'a> {
-    pub fn new(new: Option<&'a Record>, old: Option<&'a Record>) -> Self {
-        Self([new, old].map(|state| state.map(StoredLabels::of)))
+    pub fn new(entry: &'a Entry) -> Self {
+        let labels = [&entry.record, &entry.previous].map(|state| state.as_deref().map(StoredLabels::of));
+        Self { entry, labels, values: OnceCell::new() }
     }
 
     /// The effect of the change on a selection; `None` if it has none.
     pub fn transition(&self, key: Key<'_>, selection: &Selection) -> Option<Kind> {
         let selected = |state: &Option<Option<_>>| state.as_ref().is_some_and(|it| selection.matches(key, it.as_ref()));
-        match self.0.each_ref().map(selected) {
+        match self.labels.each_ref().map(selected) {
             [true, false] => Some(Kind::Added),
-            [true, true] => Some(Kind::Modified),
+            [true, true] => selection.changed.as_ref().is_none_or(|it| self.changes(it)).then_some(Kind::Modified),
             [false, true] => Some(Kind::Deleted),
             [false, false] => None,
         }
+    }
+
+    fn changes(&self, fields: &ChangedFields) -> bool {
+        let parse = |state: &Option<Arc<Record>>| changed::parsed(state.as_deref()?);
+        let compare = || {
+            let values = self.values.get_or_init(|| Some([parse(&self.entry.record)?, parse(&self.entry.previous)?]));
+            values.as_ref().is_none_or(|values| fields.differ(values))
+        };
+        let (compared, differ) = &**self.entry.compared.get_or_init(|| Box::new((fields.clone(), compare())));
+        if compared == fields { *differ } else { compare() }
     }
 }
 

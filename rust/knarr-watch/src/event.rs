@@ -7,6 +7,8 @@ use knarr_base::Revision;
 use knarr_store::Record;
 use knarr_value::{Str, stored};
 
+use crate::changed::ChangedFields;
+
 /// What a change means for one watcher. The same change may be `Added` for a watcher whose selection the object enters,
 /// `Modified` for one that saw it before, and `Deleted` for one whose selection it leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -63,6 +65,8 @@ pub(crate) struct Entry {
     pub at: u64,
     /// For each indexed field its value after and before the change, for resuming watchers.
     values: OnceLock<Box<[[Str; 2]]>>,
+    /// The first fields that a watcher asked about, and whether they changed. Thousands of resuming agents ask the same.
+    pub compared: OnceLock<Box<(ChangedFields, bool)>>,
     frames: OnceLock<Box<Frame>>,
 }
 
@@ -84,7 +88,16 @@ impl Entry {
         previous: Option<Arc<Record>>,
         at: u64,
     ) -> Self {
-        Self { revision, key, record, previous, at, values: OnceLock::new(), frames: OnceLock::new() }
+        Self {
+            revision,
+            key,
+            record,
+            previous,
+            at,
+            values: OnceLock::new(),
+            compared: OnceLock::new(),
+            frames: OnceLock::new(),
+        }
     }
 
     /// The estimated memory of this entry when it arrives. A frame is about as long as its object.

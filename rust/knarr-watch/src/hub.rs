@@ -418,13 +418,14 @@ impl Resource {
         }
         let entry =
             Entry::new(change.revision, change.key.clone(), change.record.clone(), change.previous.clone(), now);
-        let position = ring.push(Arc::new(entry));
+        let entry = Arc::new(entry);
+        let position = ring.push(Arc::clone(&entry));
         shared.evict(ring);
         let key = Key::parse(&change.key[self.prefix.len()..]);
         let (new, old) = (change.record.as_deref(), change.previous.as_deref());
         classes.candidates(change.revision, key, [new, old], candidates, recent);
         recent.clean(ring.floor());
-        let states = crate::class::States::new(new, old);
+        let states = crate::class::States::new(&entry);
         for id in candidates.iter() {
             let class = classes.get_mut(*id);
             if let Some(kind) = states.transition(key, &class.selection) {

@@ -16,6 +16,7 @@
 //!
 //! Start reading at [`hub`], then `watcher`.
 
+mod changed;
 mod class;
 mod convert;
 mod encoding;
@@ -29,6 +30,7 @@ mod wakes;
 mod watcher;
 mod wheel;
 
+pub use changed::ChangedFields;
 pub use convert::{Change, Convert, Converted, Shown};
 pub use encoding::{EncodeJob, Worker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};

@@ -16,6 +16,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_store::{KeySpace, Record, StoreError};
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
+use crate::changed::ChangedFields;
 use crate::class::{Key, Selection, Slot, States};
 use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
@@ -51,6 +52,7 @@ pub struct WatchSpec {
     pub name: Option<Str>,
     pub labels: LabelSelector,
     pub fields: FieldSelector,
+    pub changed: Option<ChangedFields>,
     /// Changes *after* this revision are delivered.
     pub from: Revision,
     pub initial: Option<Initial>,
@@ -127,8 +129,13 @@ pub struct Watcher {
 
 impl Watcher {
     pub(crate) fn start(shared: Arc<Shared>, resource: Arc<Resource>, spec: WatchSpec) -> Self {
-        let selection =
-            Selection { namespace: spec.namespace, name: spec.name, labels: spec.labels, fields: spec.fields };
+        let selection = Selection {
+            namespace: spec.namespace,
+            name: spec.name,
+            labels: spec.labels,
+            fields: spec.fields,
+            changed: spec.changed,
+        };
         let (now, bookmark_seconds) = (shared.second(), shared.limits.bookmark_seconds);
         let deadline = now.saturating_add(spec.timeout_seconds.max(1));
         // Like Kubernetes, which sends the last bookmark two seconds before the end.
@@ -466,8 +473,7 @@ impl Watcher {
                 let mut skip = if history.is_none() { self.last_count } else { 0 };
                 let mut positions = VecDeque::new();
                 for (position, entry) in candidates {
-                    let kind = States::new(entry.record.as_deref(), entry.previous.as_deref())
-                        .transition(Key::parse(&entry.key[prefix..]), &selection);
+                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix..]), &selection);
                     let Some(kind) = kind else { continue };
                     if skip > 0 && entry.revision == self.last {
                         skip -= 1;
@@ -518,14 +524,13 @@ impl Watcher {
             if change.revision == self.last && self.last_count == 0 {
                 continue;
             }
-            let key = Key::parse(&change.key[prefix.len()..]);
-            let kind = States::new(change.record.as_deref(), change.previous.as_deref()).transition(key, selection);
+            let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
+            let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection);
             let Some(kind) = kind else { continue };
-            if change.revision == self.last && skip > 0 {
+            if entry.revision == self.last && skip > 0 {
                 skip -= 1;
                 continue;
             }
-            let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
             entries.push_back((Arc::new(entry), kind));
         }
         Ok((entries, newest.max(self.last)))

@@ -178,6 +178,7 @@ impl World {
             name: selects.name.map(|one| Str::from(format!("p{one}"))),
             labels,
             fields,
+            changed: None,
             from: Revision(from),
             initial,
             encoding: self.encoding,

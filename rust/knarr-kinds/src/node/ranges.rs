@@ -8,6 +8,9 @@
 //! A Node that asks for a free range gets it; others get the next free one. If none is left, the Node is stored without
 //! a range, and the next write to it tries again. Hollow nodes get no range, and neither does a Node whose host has not
 //! reported its status yet.
+//!
+//! Ranges come from the configured pod network, and then from those that were added to the running cluster. These are
+//! in an annotation of the namespace kube-system, where the agents read them too.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,6 +26,7 @@ use serde::Deserialize;
 use crate::network::Network;
 
 const PREFIX: &str = "podcidrs/";
+const ADDED: &str = "knarr.dev/pod-ranges";
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
 const HOLLOW: &str = "hollow://";
 
@@ -135,6 +139,15 @@ pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
+/// The networks that were added to the cluster and hold at least one range of this size. Agents accept the same ones
+/// (`knarr.network.pod_ranges`).
+fn added(cluster: &dyn Cluster, size: u8) -> Vec<Cidr> {
+    let Some(namespace) = cluster.object("namespaces", "kube-system") else { return Vec::new() };
+    let canonical = |text: &str| Cidr::parse(text).filter(|network| network.to_string() == text);
+    let listed = namespace.str_at(&["metadata", "annotations", ADDED]).split(',').filter_map(canonical);
+    listed.filter(|network| (8..=size).contains(&network.prefix)).collect()
+}
+
 /// Whether its pods have a network. A Node without a reported status is not running yet; it gets its range later.
 fn is_networked(node: &Value) -> bool {
     let runtime = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]);
@@ -151,14 +164,15 @@ impl Behavior for Nodes {
         old: Option<&Value>,
         _subresource: &str,
     ) -> Result<Claims, Refusal> {
-        let Some((all, size)) = self.ranges.filter(|_| old.is_none_or(|old| named(old).is_empty())) else {
+        let Some((configured, size)) = self.ranges.filter(|_| old.is_none_or(|old| named(old).is_empty())) else {
             return Ok(Claims::default());
         };
         let mut claims = Claims { holder: metadata::name(node).to_owned(), ..Claims::default() };
+        let networks: Vec<Cidr> = std::iter::once(configured).chain(added(cluster, size)).collect();
         let taken: BTreeSet<Cidr> = cluster.held(PREFIX).iter().filter_map(|text| Cidr::parse(text)).collect();
         let asked: Vec<String> = named(node).into_iter().map(str::to_owned).collect();
         let Some(first) = asked.first() else {
-            let next = if is_networked(node) { self.next(all, size, &taken) } else { None };
+            let next = networks.iter().filter(|_| is_networked(node)).find_map(|all| self.next(*all, size, &taken));
             if let Some(given) = next {
                 claims.take.insert(given.key());
                 node.set_path(&["spec", "podCIDR"], given.to_string());
@@ -167,7 +181,8 @@ impl Behavior for Nodes {
             return Ok(claims);
         };
         // Ignore ranges of another address family and invalid ones, because they are not from this cluster's network.
-        for one in asked.iter().filter_map(|text| Cidr::parse(text)).filter(|one| one.overlaps(all)) {
+        let is_ours = |one: &Cidr| networks.iter().any(|all| one.overlaps(*all));
+        for one in asked.iter().filter_map(|text| Cidr::parse(text)).filter(is_ours) {
             let refused = if one.prefix != size {
                 Some(format!("provided range is not of the size that a node is given, /{size}"))
             } else {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use knarr_base::Revision;
 use knarr_store::StoreError;
 use knarr_value::Str;
-use knarr_watch::{Initial, WatchSpec, owner};
+use knarr_watch::{ChangedFields, Initial, WatchSpec, owner};
 
 use crate::conversion::Changes;
 use crate::encode::frames;
@@ -25,6 +25,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     let options = &request.options;
     list::check_options(options, true)?;
     let mut selection = Selection::parse(request)?;
+    let changed = changed_fields(request)?;
     let from = list::parse_revision(&options.resource_version).map_err(Status::plain_internal)?;
     let include = Include::parse(&options.include_object)?;
     let (encoding, first_encoding) = frames::register(machinery, &request.kind, request.accept, include);
@@ -65,6 +66,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         name: selection.name.as_deref().map(Str::from),
         labels: selection.labels,
         fields: selection.fields,
+        changed,
         from,
         initial,
         encoding,
@@ -80,6 +82,18 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     let protobuf = request.accept.encoding == Encoding::Protobuf && !matches!(request.accept.form, Form::Table { .. });
     let content_type = if protobuf { "application/vnd.kubernetes.protobuf;stream=watch" } else { object::JSON };
     Ok(Response::Watch { content_type, watcher, timeout: Duration::from_secs(timeout), warnings: Vec::new() })
+}
+
+/// The hub compares stored objects, so their fields must be those that the client sees.
+fn changed_fields(request: &Request) -> Result<Option<ChangedFields>, Status> {
+    let (text, kind) = (&request.options.changed_fields, &request.kind.compiled);
+    if text.is_empty() {
+        return Ok(None);
+    }
+    if kind.custom.is_some() || !kind.is_stored() {
+        return Err(Status::bad_request("changedFields is supported only for the stored version of a built-in kind"));
+    }
+    ChangedFields::parse(text).map(Some).map_err(|why| Status::bad_request(format!("changedFields: {why}")))
 }
 
 /// The objects that a watch starts with, at least as new as its `resourceVersion` requires.

@@ -5,6 +5,8 @@
 //! reserves the key, on the condition that it is free. The transaction that stops using it releases it. So objects and
 //! keys always agree, and no repair loop is needed.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_schema::behavior::{Claims, Cluster};
@@ -43,6 +45,14 @@ impl Cluster for Machinery {
             true
         });
         visited.map(|_| found).unwrap_or_default()
+    }
+
+    fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>> {
+        let registry = self.registry();
+        let entry = registry.stored("", plural)?;
+        let key = entry.key("", name);
+        let record = self.get_record(&key).ok()??;
+        self.parsed.get(entry, &key, &record).ok()
     }
 
     fn random(&self) -> u64 {
