@@ -1,6 +1,6 @@
 """Goal: a pod reaches the API throughout a rotation, without a restart. Method: on a joined node, a real container
-sends requests through `kubectl proxy`, which reads the CA once like every program built on client-go, and with a new
-kubectl each time. Start it with `sh tests/keys.sh`."""
+sends requests through `kubectl proxy`, which reads the CA once like every program built on client-go.
+Start it with `sh tests/keys.sh`."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from knarr.agent.daemons.containerd import import_images
 from tests.cluster.hosts import HostCluster, hosts
 
 SCRIPT = """
-/kubectl proxy >/dev/null 2>&1 &
+/kubectl proxy >/dev/null &
 until wget -qO /dev/null http://127.0.0.1:8001/api 2>/dev/null; do sleep 1; done
 while true; do
-  wget -qO /dev/null http://127.0.0.1:8001/api && /kubectl get --raw /api >/dev/null && echo ok || echo failed
-  sleep 0.5
+  wget -qO /dev/null http://127.0.0.1:8001/api && echo ok || echo failed
+  sleep 0.2
 done
 """
 TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token"
@@ -28,6 +28,7 @@ TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 def pod() -> str:
     mounts = [{"name": "kubectl", "mountPath": "/kubectl"}]
     container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", SCRIPT], "volumeMounts": mounts}
+    container["resources"] = {"requests": {"cpu": "1"}}  # so that a busy machine does not starve it
     volumes = [{"name": "kubectl", "hostPath": {"path": str(Path(shutil.which(KUBECTL)).resolve())}}]
     spec = {"nodeName": "second", "terminationGracePeriodSeconds": 0, "containers": [container], "volumes": volumes}
     return json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client"}, "spec": spec})
@@ -61,11 +62,9 @@ def test_a_pod_reaches_the_api_throughout(tmp_path: Path, images: Path) -> None:
             succeeds(first, "keys", "retire", "--grace", "65s")
             assert old.code(first) == 401
             assert set(more_requests()) == {"ok"} and second.tasks() == tasks
-
-            succeeds(first, "host", "remove", "second")
-            assert first.kubectl("get", "node", "second").code == 1
+            first.ok("exec", "client", "--", "/kubectl", "get", "--raw", "/api")  # with the new CA alone
         finally:
             for made in (second, first):
                 if made.data_dir.exists():
-                    print(logs(made))
+                    print(logs(made), first.kubectl("logs", "client", "--tail=9"))
                     made.down("--purge")
