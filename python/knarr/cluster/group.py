@@ -81,7 +81,7 @@ def advice_after_master(config: Config, name: str) -> str:
     etcd = "stop it, replace the client certificate for etcd, then " if config.store else ""
     return (
         f"{name} knew the cluster's keys, with which it can make new credentials. Unless its disk is safe,"
-        f" {etcd}run `knarr keys rotate` and `knarr keys retire` on a master"
+        f" {etcd}run `knarr keys rotate`, `knarr keys retire` and `knarr secrets rotate` on a master"
     )
 
 
