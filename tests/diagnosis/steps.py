@@ -1,5 +1,10 @@
 """What the tests do with a cluster."""
 
+from dataclasses import replace
+from functools import partial
+
+from knarr import Client
+from knarr.client import Forbidden, load_kubeconfig
 from polling import eventually
 
 from .manifests import item
@@ -27,3 +32,25 @@ def explained(client, namespace, target, reasons, *texts, status="unhealthy", hi
     diagnosis = eventually(check, step=0.25)
     print(f"\n{diagnosis}\n")
     return diagnosis
+
+
+partly_explained = partial(explained, hidden=True)
+
+
+def user_who_reads(client, kubeconfig, *resources):
+    """A client that may get and list only these. One of them is pods."""
+    name, rbac = "-".join(resources), "rbac.authorization.k8s.io"
+    rule = {"apiGroups": ["", "apps"], "resources": list(resources), "verbs": ["get", "list"]}
+    role, subjects = {"apiGroup": rbac, "kind": "ClusterRole", "name": name}, [{"kind": "User", "name": name}]
+    client.apply(item(f"{rbac}/v1", "ClusterRole", name, rules=[rule]))
+    client.apply(item(f"{rbac}/v1", "ClusterRoleBinding", name, roleRef=role, subjects=subjects))
+    user = Client.sync(replace(load_kubeconfig(kubeconfig), headers=(("Impersonate-User", name),)))
+
+    def is_authorized():
+        try:
+            return user.list("pods") is not None
+        except Forbidden:
+            return False
+
+    eventually(is_authorized)
+    return user
