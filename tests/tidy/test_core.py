@@ -33,6 +33,7 @@ IMPORTERS = {
     "client/follow.py": "views that the transport feeds",
     "client/http.py": "the client's transport",
     "client/looping.py": "how an event loop hears of the transport",
+    "cluster/authentication.py": "the compiler of claim mappings",
     "cluster/group.py": "the store of a master that begins anew",
     "cluster/masters.py": "the forwarder",
     "cluster/moves.py": "the stores between which a cluster moves",

@@ -6,8 +6,11 @@ A plugin is a module with a `PLUGIN`. Adding the file is enough.
 
 from __future__ import annotations
 
+import dataclasses
 import importlib
 import pkgutil
+from collections.abc import Mapping
+from typing import Any
 
 from knarr.declare import Plugin
 
@@ -15,7 +18,24 @@ __all__ = ["all_plugins"]
 
 
 def all_plugins() -> tuple[Plugin, ...]:
-    """Every plugin of this package, in execution order."""
+    """The plugins that always run, in execution order."""
+    return configured_plugins({})
+
+
+def optional_plugins() -> tuple[Plugin, ...]:
+    return tuple(plugin for plugin in _declared() if plugin.optional)
+
+
+def configured_plugins(settings: Mapping[str, Mapping[str, Any]]) -> tuple[Plugin, ...]:
+    """The plugins with further settings, by name. An optional plugin runs if it is named."""
+    return tuple(
+        dataclasses.replace(plugin, settings={**plugin.settings, **settings.get(plugin.name, {})})
+        for plugin in _declared()
+        if plugin.name in settings or not plugin.optional
+    )
+
+
+def _declared() -> tuple[Plugin, ...]:
     found = []
     for info in pkgutil.iter_modules(__path__, __name__ + "."):
         if not info.name.rpartition(".")[2].startswith("_"):

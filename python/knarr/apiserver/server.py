@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from importlib import resources
 from pathlib import Path
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from knarr import _core
 from knarr._released import earlier_order
-from knarr.admission import all_plugins
+from knarr.admission import configured_plugins
 from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.audit import AuditOptions
@@ -60,7 +60,8 @@ class Options:
     snapshots. shares: what a joining master is told to use the same external store. scheduler_config: the file with a
     KubeSchedulerConfiguration. node_ports: the first and the last NodePort. security: the settings that a joining
     master inherits. security_fingerprints: the same, as masters compare them. encryption_file: the keys of encrypted
-    Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption."""
+    Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption.
+    login: the arguments of `_core.Gateway.set_authentication`. admission: the settings of plugins, by name."""
 
     store_dir: str
     pki_dir: str
@@ -81,6 +82,8 @@ class Options:
     encryption_file: str | None = None
     encrypt_new: bool = False
     audit: AuditOptions | None = None
+    login: tuple[bytes, Sequence[str]] | None = None
+    admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
 
 
 class ApiServer:
@@ -172,13 +175,15 @@ class ApiServer:
             store,
             all_kinds(),
             authn,
-            all_plugins(),
+            configured_plugins(options.admission),
             routes.all_routes(),
             options.service_cidr,
             options.pod_ranges,
             options.node_ports,
         )
         made.aggregator.load_certificate(pki)
+        if options.login is not None:
+            made.gateway.set_authentication(*options.login)
         made.store_dir, made.encryption = options.store_dir, encryption
         made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
         made.shares, made.logs = options.shares, options.logs

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import config_file, log_config, registration, security, settings, stores
+from knarr.cluster import backup_settings, config_file, log_config, registration, security, settings, stores
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.config_checks import checked, parsed_port_range
 from knarr.cluster.paths import Paths
@@ -63,6 +63,22 @@ class Config:
     taints: tuple[str, ...] = ()
     control_plane_endpoint: str = ""
     scheduler_config: str | None = None
+    snapshot_dir: str | None = None
+    snapshot_schedule_cron: str = backup_settings.DEFAULT_SCHEDULE
+    snapshot_retention: int = 5
+    snapshot_recipients: tuple[str, ...] = ()
+    authentication_config: str | None = None
+    oidc_issuer_url: str = ""
+    oidc_client_id: str = ""
+    oidc_ca_file: str | None = None
+    oidc_username_claim: str = ""
+    oidc_username_prefix: str = ""
+    oidc_groups_claim: str = ""
+    oidc_groups_prefix: str = ""
+    oidc_required_claim: tuple[str, ...] = ()
+    oidc_signing_algs: tuple[str, ...] = ()
+    admission_control_config_file: str | None = None
+    enable_admission_plugins: tuple[str, ...] = ()
     audit_policy_file: str | None = None
     audit_log_path: str | None = None
     audit_webhook_config_file: str | None = None

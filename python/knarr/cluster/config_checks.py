@@ -7,7 +7,7 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from knarr.cluster import audit, log_config, node_settings, registration, security, settings, stores
+from knarr.cluster import audit, backup_settings, log_config, node_settings, registration, security, settings, stores
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -60,6 +60,8 @@ def checked(config: Config) -> Config:
     stores.check(config)
     security.check(config)
     audit.check(config)
+    check_access(config)
+    backup_settings.check(config)
     config = dataclasses.replace(
         checked_ranges(log_config.checked(config), address),
         cluster_domain=checked_domain(config.cluster_domain),
@@ -67,6 +69,15 @@ def checked(config: Config) -> Config:
     )
     node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
     return config
+
+
+def check_access(config: Config) -> None:
+    """Raises Refusal for invalid settings of login and admission. Most hosts have none, and need not load the code."""
+    if any(security.is_set(config, each.field) for each in settings.SECURITY):
+        from knarr.cluster import admission, authentication
+
+        authentication.check(config)
+        admission.check(config)
 
 
 def check_node(config: Config) -> None:

@@ -36,6 +36,7 @@ OTHER_NAMES = {
     "https-listen-port": "port",
     "container-runtime-endpoint": "cri",
     "datastore-endpoint": "store",
+    "etcd-disable-snapshots": "snapshot-schedule-cron",
     "flannel-backend": "pod-routing",
     "logs.enabled": "logs-collect",
     "logs.retention": "logs-max-age",

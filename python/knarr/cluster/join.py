@@ -24,7 +24,7 @@ from knarr.cluster import audit, encryption, lifecycle, log_config, raft_ca, rot
 from knarr.cluster.address import source_address
 from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle, write_private
 from knarr.cluster.health import REJECTED, no_response, send, why_unavailable
-from knarr.cluster.masters import remember
+from knarr.cluster.masters import introduce, remember
 from knarr.cluster.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import SHARED, describe
@@ -62,7 +62,7 @@ def join(
     if remembered(directory):
         if not master and is_rejected_node(known := load(directory)):
             join_again(known, url, token, ca_hash, say)
-        start_again(directory, ca_hash, master, given, say)
+        start_again(directory, url, ca_hash, master, given, say)
         return
     for name in ("kubeconfig", "tls_san"):
         if given.get(name) and not master:
@@ -120,13 +120,15 @@ def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, An
     return values
 
 
-def start_again(directory: str, ca_hash: str, master: bool, given: Mapping[str, Any], say: Say) -> None:
+def start_again(directory: str, url: str, ca_hash: str, master: bool, given: Mapping[str, Any], say: Say) -> None:
     """Start a host that has already joined. Raises Refusal if it joined another cluster, or with another role."""
     known = load(directory)
     if not known.join or not authority_with((known.paths.pki / "ca.crt").read_text(), ca_hash):
         raise of_another_cluster(directory)
     if known.master != master:
         raise Refusal(f"this host has already joined as a {known.role}", "run `knarr leave` first")
+    if not master:
+        introduce(known, url.removeprefix("https://"))
     lifecycle.up_detached(startup.configure(startup.Requested(directory, dict(given), {}), say), say)
 
 

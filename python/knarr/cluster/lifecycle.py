@@ -431,7 +431,7 @@ def delete_data(config: Config) -> None:
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    from knarr.cluster import encryption, rotation_state, security_status
+    from knarr.cluster import backup_status, encryption, login_status, rotation_state, security_status
     from knarr.cluster.health import REJECTED, failing_tasks, get, node_conditions, probe, why_not_ready
     from knarr.cluster.renewal import listed
 
@@ -469,12 +469,14 @@ def status(config: Config) -> dict[str, Any]:
         "audit": audit.backends(config),
         "encryption": json.loads(get(config, encryption.PATH) or b"{}") if config.master and ready else {},
         "security": security_status.compare(config, members.get("members", [])),
+        "login": login_status.status(config),
+        "backups": backup_status.status(config),
     }
 
 
 def problem(found: dict[str, Any]) -> Refusal | None:
     """The first problem in the result of `status`; it usually explains the others."""
-    from knarr.cluster import encryption, security_status
+    from knarr.cluster import backup_status, encryption, login_status, security_status
 
     down = [name for name, role in found["roles"].items() if not role["running"]]
     logs = f"see {found['dataDir']}/logs"
@@ -508,6 +510,8 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         security_status.problem(found["security"])
         or audit.problem(found["audit"])
         or encryption.status_problem(found["encryption"])
+        or backup_status.problem(found["backups"])
+        or login_status.problem(found["login"])
     )
 
 

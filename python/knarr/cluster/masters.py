@@ -17,6 +17,7 @@ from knarr.cluster.config import Config, bracketed, write_private
 if TYPE_CHECKING:
     from knarr import _core
 
+AGENT_STOP_SECONDS_MAX = 30.0
 KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
 
@@ -39,6 +40,16 @@ def remember(config: Config, masters: Sequence[str]) -> list[str]:
     if found != before or not config.paths.masters.exists():
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
+
+
+def introduce(config: Config, master: str) -> None:
+    """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises OSError."""
+    from knarr.cluster.supervisor import role_of, supervisor_of
+
+    if master not in (*known(config), config.join):
+        remember(config, [master])
+        if supervisor_of(config) is not None and (agent := role_of(config, "agent")) is not None:
+            agent.end(AGENT_STOP_SECONDS_MAX)  # its successor reads the list, and finds the pods
 
 
 def forward(config: Config) -> _core.Forwarder:

@@ -48,6 +48,20 @@ class Paths:
         return self.data_dir / "invitation"
 
     @property
+    def backups(self) -> Path:
+        """The default directory of backups."""
+        return self.data_dir / "backups"
+
+    @property
+    def backup_state(self) -> Path:
+        return self.data_dir / "backups.json"
+
+    @property
+    def snapshot_scratch(self) -> Path:
+        """Where a new snapshot is verified. Whoever saves one holds its lock."""
+        return self.run / "snapshots"
+
+    @property
     def agent(self) -> Path:
         return self.data_dir / "agent"
 

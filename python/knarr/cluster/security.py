@@ -20,6 +20,9 @@ if TYPE_CHECKING:
     from knarr.cluster.config import Config
 
 READERS: Final = {
+    "authentication_config": "knarr.cluster.authentication:read_file",
+    "oidc_ca_file": "knarr.cluster.authentication:read_ca",
+    "admission_control_config_file": "knarr.cluster.admission:read_file",
     "audit_policy_file": "knarr.client.audit_files:read_policy",
     "audit_webhook_config_file": "knarr.client.audit_files:read_webhook",
 }

@@ -1,75 +1,137 @@
 """`knarr snapshot`: saves the whole cluster to one file with mode 0600, from which new hosts can restore it.
 
-The file is a tar archive with `about.json`, `store` (the data, in the store's own format), and the private keys of
-the CA and for ServiceAccount tokens. Without these keys, existing certificates and tokens would become invalid.
+Besides the data, the file has the private keys of the CA, of ServiceAccount tokens and of encrypted Secrets, and the
+security settings. It gets its name only after it was read back and its data was loaded.
 """
 
 from __future__ import annotations
 
 import datetime
-import io
 import json
 import os
-import tarfile
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+import shutil
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import encryption
-from knarr.cluster.config import Config, is_given, remembered, resolved, settle, write_private
+from knarr import _core
+from knarr.cluster import backup_settings, encryption, masters, security, snapshot_file
+from knarr.cluster.config import Config, bracketed, is_given, remembered, resolved, settle, write_private
 from knarr.cluster.group import group
 from knarr.cluster.health import call, failing_as
-from knarr.cluster.prepare import make_data_dir
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.prepare import alone, make_data_dir, undo
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.settings import SECURITY
+from knarr.cluster.snapshot_file import KEYS, Contents
 from knarr.cluster.supervisor import role_of
 from knarr.cluster.waiting import wait_until
+from knarr.kits import age, age_keys
 from knarr.kits.deadline import Deadline
-from knarr.kits.paths import sync_directory
+from knarr.kits.paths import make_directory, sync_directory
 
-KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 ENCRYPTION_KEYS = "encryption-config.yaml"
+SECURITY_SETTINGS = "security.json"
 SAVE_SECONDS_MAX = 600.0  # without the file growing
+# A restored store continues at a revision that the lost one cannot have reached.
+SKIPPED_REVISIONS = 10**9
+SKIPPED_REVISIONS_PER_SECOND = 100_000
+Say = Callable[[str], None]
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
     """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
     Refusal, OSError."""
-    if file.exists():
-        raise Refusal(f"{file} exists", "name a new file")
-    found = group(config)
+    with working(config):
+        if os.path.lexists(file):
+            raise Refusal(f"{file} exists", "name a new file")
+        with verified_draft(config, file) as about:
+            publish(file)
+    return about
+
+
+@contextmanager
+def working(config: Config) -> Iterator[None]:
+    """Only one process saves at a time, so it can delete what a killed one has left. Raises Refusal, OSError."""
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+    scratch = config.paths.snapshot_scratch
+
+    def clean() -> None:
+        for path in [*scratch.iterdir(), *config.paths.run.glob("snapshot-*")]:
+            shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
+
+    make_directory(scratch, 0o700)
+    with alone(scratch):
+        clean()
+        try:
+            yield
+        finally:
+            clean()
+
+
+def draft_of(file: Path) -> Path:
+    return file.with_name(f".{file.name}.part")
+
+
+@contextmanager
+def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
+    """Write and verify the draft of `file`, within `working`. Yields the same as `status`; the caller may `publish` it.
+    Raises Refusal, OSError."""
+    draft = draft_of(file)
+    recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
+    # The master has none of the administrator's private keys. It verifies with one that it forgets afterwards.
+    identities = [age.new_identity()] if recipients else []
+    try:
+        draft.unlink(missing_ok=True)
+        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+            about, data = saved_store(config)
+            backup_settings.require_space(config, file.parent, data.stat().st_size)
+            snapshot_file.write(out, about, files_of(config), data, [*recipients, *map(age.recipient_of, identities)])
+            data.unlink()
+            out.flush()
+            os.fsync(out.fileno())
+            os.posix_fadvise(out.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the cache
+        yield loaded(draft, identities, config.paths.snapshot_scratch).about
+    except OSError as cause:
+        if cause.filename in (None, str(draft)):
+            cause.filename = file
+        raise refused_by_machine(cause) from None
+    finally:
+        with suppress(OSError):
+            draft.unlink()
+
+
+def publish(file: Path) -> None:
+    draft_of(file).rename(file)
+    sync_directory(file.parent)
+
+
+def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
+    """Let the server write its store. Returns the description and the file. Raises Refusal."""
+    about = {
+        "cluster": group(config)["cluster"],
+        "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
+        "by": config.node_name,
+        "masters": masters.known(config),
+        "settings": config.shared(),
+    }
     with failing_as("cannot save a snapshot"):
         data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
     await_written(config, data)
-    about = {
-        "cluster": found["cluster"],
-        "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
-        "by": config.node_name,
-        "settings": config.shared(),
-    }
-    part = file.with_name(f".{file.name}.{os.getpid()}")
-    try:
-        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as raw:
-            with tarfile.open(fileobj=raw, mode="w") as archive:
-                text = json.dumps(about, indent=1).encode()
-                head = tarfile.TarInfo("about.json")
-                head.size, head.mode = len(text), 0o600
-                archive.addfile(head, io.BytesIO(text))
-                for name in KEYS:
-                    archive.add(config.paths.pki / name, f"pki/{name}")
-                if (keys := encryption.backup_keys(config)) is not None:
-                    head = tarfile.TarInfo(ENCRYPTION_KEYS)
-                    head.size, head.mode = len(keys), 0o600
-                    archive.addfile(head, io.BytesIO(keys))
-                archive.add(data, "store")
-            raw.flush()
-            os.fsync(raw.fileno())
-        part.rename(file)
-        sync_directory(file.parent)
-    finally:
-        part.unlink(missing_ok=True)
-        data.unlink()
-    return status(file)
+    return about, data
+
+
+def files_of(config: Config) -> dict[str, bytes]:
+    """Call it after the store was saved: keys of Secrets are only added. Raises Refusal, OSError."""
+    with alone(config.paths.data_dir):  # a rotation replaces them one by one
+        files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
+    files[SECURITY_SETTINGS] = json.dumps(security.shared(config)).encode()
+    if (keys := encryption.backup_keys(config)) is not None:
+        files[ENCRYPTION_KEYS] = keys
+    return files
 
 
 def await_written(config: Config, data: Path) -> None:
@@ -95,62 +157,97 @@ def await_written(config: Config, data: Path) -> None:
     wait_until("the snapshot", pending, deadline, hint)
 
 
-def status(file: Path) -> dict[str, Any]:
-    """The description in a snapshot: cluster, taken, by, settings, bytes. Raises Refusal, OSError."""
-    with opened(file) as archive:
-        about: dict[str, Any] = json.loads(content(archive, "about.json", file))
-        return about | {"bytes": archive.getmember("store").size}
+def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+    """The description in a snapshot: cluster, taken, by, masters, settings, bytes. Raises Refusal, OSError."""
+    return snapshot_file.read(file, identities).about
 
 
-def opened(file: Path) -> tarfile.TarFile:
+def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+    """The same, after a trial restore into a temporary directory. Raises Refusal, OSError."""
+    with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
+        return loaded(file, identities, Path(scratch)).about
+
+
+def loaded(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
+    contents = snapshot_file.read(file, identities, scratch / "data")
+    create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
+    return contents
+
+
+def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> None:
     try:
-        return tarfile.open(file)
-    except tarfile.TarError:
-        raise Refusal(f"{file} is not a snapshot", "name a file from `knarr snapshot save`") from None
+        _core.Store.restore(store, data, name, address, skipped_revisions)
+    except OSError as cause:
+        hint = "check that the file is complete and that there is enough space"
+        raise Refusal(f"{file} cannot be restored: {cause}", hint) from None
 
 
-def content(archive: tarfile.TarFile, name: str, file: Path) -> bytes:
+def create_key(file: Path) -> str:
+    """Write a new private key, as `age-keygen` does. Returns its public key. Raises Refusal, OSError."""
+    identity = age.new_identity()
+    recipient = age_keys.format_recipient(age.recipient_of(identity))
     try:
-        found = archive.extractfile(name)
-    except KeyError:
-        found = None
-    if found is None:
-        raise Refusal(f"{file} is not a snapshot: it lacks {name}", "name a file from `knarr snapshot save`")
-    return found.read()
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        raise Refusal(f"{file} exists", "name a new file") from None
+    with os.fdopen(descriptor, "w") as out:
+        out.write(f"# public key: {recipient}\n{age_keys.format_identity(identity)}\n")
+        out.flush()
+        os.fsync(descriptor)
+    sync_directory(file.parent)
+    return recipient
 
 
-def restore(data_dir: str | None, file: Path, given: Mapping[str, Any], say: Callable[[str], None]) -> None:
-    """Make this host the first master of the cluster in a snapshot. Raises Refusal, OSError."""
-    from knarr import _core
-
+def restore(
+    data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
+) -> None:
+    """Make this host the first master of the cluster in a snapshot. An interrupted call can be repeated. Raises
+    Refusal, OSError."""
     directory = resolved(data_dir)
     if remembered(directory):
-        raise Refusal(
-            f"{directory} holds a cluster", "delete it with `knarr reset`, or name another directory with --data-dir"
-        )
+        hint = "delete it with `knarr reset`, or name another directory with --data-dir"
+        if file.resolve().is_relative_to(Path(directory).resolve()):
+            hint = f"first copy the snapshot out of that directory! Then {hint}"
+        raise Refusal(f"{directory} holds a cluster", hint)
     if given.get("store"):
         raise Refusal("a snapshot is restored into a data directory", "leave out --store, then use `knarr store copy`")
-    about = status(file)
-    config = settle(directory, {**about["settings"], **{key: value for key, value in given.items() if is_given(value)}})
-    make_data_dir(config.paths)
-    scratch = config.paths.run / "restored"
-    scratch.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    contents = snapshot_file.read(file, identities)
+    config, files = restored_settings(directory, contents, given)
+    paths, there = config.paths, config.paths.data_dir.exists()
+    make_data_dir(paths)
+    fresh, data = not any(paths.data_dir.iterdir()), paths.run / "restored"
+    if paths.store.exists() and not data.exists():  # otherwise the store is that of an interrupted restore
+        raise Refusal(f"{paths.store} holds data", "move it away, or name another directory with --data-dir")
     try:
-        with opened(file) as archive:
-            for name in KEYS:
-                write_private(config.paths.pki / name, content(archive, f"pki/{name}", file))
-            if ENCRYPTION_KEYS in archive.getnames():
-                encryption.restore_keys(config, content(archive, ENCRYPTION_KEYS, file))
-            data = archive.extractfile("store")
-            with os.fdopen(os.open(scratch, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
-                while data is not None and (piece := data.read(1 << 20)):
-                    out.write(piece)
-        _core.Store.restore(config.paths.store, scratch, config.node_name, config.member_address)
-    except OSError as cause:
-        raise Refusal(
-            f"{file} cannot be restored: {cause}", "check that the file is complete and that there is enough space"
-        ) from None
-    finally:
-        scratch.unlink(missing_ok=True)
-    config.save()
-    say(f"the cluster of {about['taken']} is in {directory}: start it with `knarr up`")
+        for each in (paths.pki, paths.run):
+            make_directory(each, 0o700)
+        if snapshot_file.read(file, identities, data) != contents:
+            raise Refusal(f"{file} changed while it was being restored", "run the command again")
+        for name, content in files.items():
+            write_private(paths.data_dir / name, content)
+        if ENCRYPTION_KEYS in contents.files:
+            encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
+        shutil.rmtree(paths.store, ignore_errors=True)
+        age_seconds = max(0, time.time() - datetime.datetime.fromisoformat(contents.about["taken"]).timestamp())
+        skipped = SKIPPED_REVISIONS + int(age_seconds) * SKIPPED_REVISIONS_PER_SECOND
+        create_store(file, paths.store, data, config.node_name, config.member_address, skipped)
+        security.with_files_read(config, say).save()
+    except BaseException:
+        if fresh:
+            undo(paths, there)
+        raise
+    data.unlink()
+    known = contents.about.get("masters", [])
+    if known and f"{bracketed(config.node_ip)}:{config.port}" not in known:
+        say(f"warning: existing nodes look for a master at {', '.join(known)}; see docs/recovery.md")
+    say(f"the cluster of {contents.about['taken']} is in {directory}: start it with `knarr up`")
+
+
+def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:
+    """The snapshot's settings unless others are given, and the files for the data directory. Raises Refusal."""
+    values = {**contents.about["settings"], **{name: value for name, value in given.items() if is_given(value)}}
+    own = {each.key: each.field for each in SECURITY if each.field in values}
+    saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))
+    bare = settle(directory, {name: value for name, value in values.items() if name not in own.values()})
+    inherited, files = security.inherited(bare, {key: value for key, value in saved.items() if key not in own})
+    return settle(directory, values | inherited), files | {name: contents.files[name] for name in KEYS}

@@ -13,6 +13,7 @@ class Plugin:
 
     resources: `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds. order: plugins run from low
     to high. reads: the objects that it reads besides the request, for documentation and for the table of endpoints.
+    optional: it runs only if the administrator enables it.
     """
 
     name: str
@@ -20,6 +21,7 @@ class Plugin:
     resources: frozenset[str]
     settings: Mapping[str, Any] = field(default_factory=dict)
     reads: tuple[str, ...] = ()
+    optional: bool = False
 
     def applies(self, group: str, plural: str, namespaced: bool) -> bool:
         return f"{group}/{plural}" in self.resources or ("*" in self.resources and namespaced)

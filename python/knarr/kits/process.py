@@ -15,6 +15,7 @@ import errno
 import os
 import select
 import signal
+import time
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -56,6 +57,9 @@ class Process:
 
     def alive(self) -> bool:
         return Process.of(self.pid) == self
+
+    def age_seconds(self) -> float:
+        return time.clock_gettime(time.CLOCK_BOOTTIME) - self.started / os.sysconf("SC_CLK_TCK")
 
     def signal(self, number: int) -> None:
         """Send a signal to exactly this process; does nothing if it has ended."""

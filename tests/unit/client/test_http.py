@@ -164,7 +164,16 @@ def item(name: str, revision: int) -> dict[str, Any]:
     return {"metadata": {"name": name, "namespace": "n", "uid": f"u-{name}", "resourceVersion": str(revision)}}
 
 
-async def test_an_informer_pages_follows_resumes_and_lists_again_when_expired(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    "gone",
+    [
+        {"kind": "Status", "code": 410, "reason": "Expired"},
+        {"kind": "Status", "code": 504, "details": {"causes": [{"reason": "ResourceVersionTooLarge"}]}},
+    ],
+)
+async def test_an_informer_pages_follows_resumes_and_lists_again_when_expired(
+    monkeypatch: pytest.MonkeyPatch, gone: dict
+) -> None:
     monkeypatch.setattr("knarr.client.informer._BACKOFF_FIRST", 0.01)
     requests: list[dict[str, str]] = []
     lists, watches = 0, 0
@@ -197,7 +206,6 @@ async def test_an_informer_pages_follows_resumes_and_lists_again_when_expired(mo
             await asyncio.sleep(0.01)
             await answer.write(text[30:])
         elif watches == 2:
-            gone = {"kind": "Status", "code": 410, "reason": "Expired"}
             await answer.write(json.dumps({"type": "ERROR", "object": gone}).encode() + b"\n")
         else:
             third.set()

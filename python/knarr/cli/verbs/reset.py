@@ -20,5 +20,6 @@ def command(data_dir: str | None, yes: bool) -> None:
     config = load(data_dir)
     what = "the cluster's data" if config.master else "this node"
     if not yes:
-        click.confirm(f"Delete {what} in {config.data_dir}, with the volumes stored there?", abort=True, err=True)
+        stored = "volumes and backups" if config.paths.backups.exists() else "volumes"
+        click.confirm(f"Delete {what} in {config.data_dir}, with the {stored} stored there?", abort=True, err=True)
     lifecycle.down(config, lifecycle.say_on_stderr, purge=True)

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit, encryption, lifecycle, security_status
+from knarr.cluster import audit, backup_status, encryption, lifecycle, login_status, security_status
 from knarr.cluster.config import load
 from knarr.cluster.rotation_state import RETIRED
 
@@ -41,6 +41,8 @@ def text(found: dict[str, Any]) -> str:
         *audit.lines(found["audit"]),
         *security_status.lines(found["security"]),
         *encryption.status_lines(found["encryption"]),
+        *login_status.lines(found["login"]),
+        *backup_status.lines(found["backups"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),

@@ -11,7 +11,19 @@ from typing import Any
 
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.routes.join import requires_raft_ca
-from knarr.cluster import audit, key_followers, log_config, master_node, notify, raft_ca, security, stores
+from knarr.cluster import (
+    admission,
+    audit,
+    authentication,
+    key_followers,
+    log_config,
+    master_node,
+    notify,
+    raft_ca,
+    security,
+    stores,
+)
+from knarr.cluster.backup_timer import BackupTimer
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.metrics import master_metrics
 from knarr.cluster.prepare import alone, prepare
@@ -61,6 +73,8 @@ def run(config: Config) -> None:
         security_fingerprints=security.fingerprints(security.shared(config)),
         encryption_file=config.encryption_provider_config,
         encrypt_new=not config.join,
+        login=authentication.for_server(config, security.contents(config)),
+        admission=admission.for_server(config, security.contents(config)),
     )
     try:
         server = ApiServer.open(options)
@@ -70,6 +84,7 @@ def run(config: Config) -> None:
     if config.store:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerFollower(config, server, options)
+    backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
     try:
         keys.catch_up()
         server.start(options)
@@ -77,6 +92,7 @@ def run(config: Config) -> None:
         finish_migration(server, config)
         supervised = notify.awaited()
         notify.ready()
+        backups.start()
         # a signal interrupts the wait, and its handler runs in between
         shown = written(config)
         if supervised:  # otherwise no agent follows
@@ -91,6 +107,7 @@ def run(config: Config) -> None:
         raise Refusal(str(error), error.hint) from None
     finally:
         stop.set()
+        backups.stop()
         keys.join()
         server.stop()
 

@@ -1,0 +1,73 @@
+"""What a master remembers of its backups, in `backups.json`, and when the next one is due."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+from knarr.cluster import backup_settings
+from knarr.cluster.config import Config, write_private
+
+FIRST_SECONDS: Final = 600
+"""No backup is made this soon after a start, when the cluster is busy."""
+RETRY_SECONDS: Final = 300
+OVERDUE_SECONDS: Final = 3600
+
+
+class Backup(NamedTuple):
+    """taken: seconds since the epoch."""
+
+    path: str
+    size: int
+    taken: float
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """backups: the good ones, oldest first. Retention deletes no other files. pending: the one that is being written;
+    its size is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did."""
+
+    backups: tuple[Backup, ...] = ()
+    pending: Backup | None = None
+    error: str = ""
+    hint: str = ""
+    failed: float = 0
+
+    @property
+    def succeeded(self) -> float | None:
+        return self.backups[-1].taken if self.backups else None
+
+
+def read(config: Config) -> State:
+    """A lost or damaged file only means that the existing backups are never deleted."""
+    try:
+        saved = json.loads(config.paths.backup_state.read_bytes())
+        backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])
+        pending = Backup(*saved["pending"]) if saved["pending"] else None
+        return State(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))
+    except (OSError, ValueError, KeyError, TypeError):
+        return State()
+
+
+def write(config: Config, state: State) -> None:
+    """Raises OSError."""
+    write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
+
+
+def scheduled(config: Config, state: State, started: float, now: float) -> float:
+    """When the next good backup should be made. One that was missed is made up. started: of the server."""
+    schedule = backup_settings.schedule(config)
+
+    def after(instant: float) -> float:
+        return schedule.after(int(instant)) or float(1 << 40)
+
+    earliest = started + min(FIRST_SECONDS, after(after(started)) - after(started))
+    if state.succeeded is None or state.succeeded > now:  # the clock was set back
+        return earliest
+    return max(earliest, after(state.succeeded))
+
+
+def is_overdue(config: Config, state: State, started: float, now: float) -> bool:
+    return now > scheduled(config, state, started, now) + OVERDUE_SECONDS

@@ -1,0 +1,84 @@
+"""Makes one backup in the directory of backups, and deletes old ones.
+
+Each step is recorded before it is taken, so the next backup finishes or removes what a killed one has left:
+
+    note the name -> write and verify a draft -> note its size -> rename it -> note it as good -> delete old ones
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from knarr.cluster import backup_settings, backup_state, snapshots
+from knarr.cluster.backup_state import Backup, State
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.kits.paths import make_directory
+
+
+def make(config: Config) -> Backup:
+    """Raises Refusal, which `knarr status` then shows too, and OSError."""
+    with snapshots.working(config):
+        try:
+            return _make(config)
+        except (Refusal, OSError) as cause:
+            refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
+            with suppress(OSError):  # `knarr status` notices a full disk by itself
+                failed = replace(backup_state.read(config), error=refusal.message, hint=refusal.hint)
+                backup_state.write(config, replace(failed, failed=time.time()))
+            raise refusal from None
+
+
+def _make(config: Config) -> Backup:
+    backup_settings.require_key_apart(config)
+    directory = backup_settings.directory(config)
+    make_directory(directory, 0o700)
+    state = _resumed(backup_state.read(config))
+    backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
+    now = time.time()
+    file = _free_name(config, state, now)
+    backup_state.write(config, replace(state, pending=Backup(str(file), 0, now)))
+    with snapshots.verified_draft(config, file):
+        made = Backup(str(file), snapshots.draft_of(file).stat().st_size, now)
+        backup_state.write(config, replace(state, pending=made))
+        snapshots.publish(file)
+    # Backups in an earlier directory are left alone.
+    backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), made)
+    backup_state.write(config, State(backups))
+    for old in backups[: -config.snapshot_retention]:
+        os.unlink(old.path)
+    backup_state.write(config, State(backups[-config.snapshot_retention :]))
+    return made
+
+
+def _resumed(state: State) -> State:
+    if state.pending is None:
+        return state
+    with suppress(OSError):  # its directory may be gone or broken
+        snapshots.draft_of(Path(state.pending.path)).unlink()
+    published = (state.pending,) if state.pending.size and is_intact(state.pending) else ()
+    return replace(state, backups=(*state.backups, *published), pending=None)
+
+
+def is_intact(backup: Backup) -> bool:
+    """Whether the file is still the one that was written, as far as its size shows."""
+    try:
+        return os.lstat(backup.path).st_size == backup.size
+    except FileNotFoundError:
+        return False
+
+
+def _free_name(config: Config, state: State, now: float) -> Path:
+    """Never that of a recorded backup, even a deleted one: retention would take the new file for it."""
+    directory, recorded = backup_settings.directory(config), {each.path for each in state.backups}
+    stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"
+    suffix = ".tar.age" if config.snapshot_recipients else ".tar"
+    file, count = directory / f"{stem}{suffix}", 1
+    while os.path.lexists(file) or str(file) in recorded:
+        count += 1
+        file = directory / f"{stem}_{count}{suffix}"
+    return file

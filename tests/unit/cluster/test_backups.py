@@ -1,0 +1,193 @@
+"""Goal: only verified backups get a name, retention deletes nothing else, and crashes and damage lose nothing. Method:
+a data directory without a server, whose saved store is a fixed file."""
+
+from __future__ import annotations
+
+import dataclasses
+import io
+import shutil
+import sys
+import tarfile
+from pathlib import Path
+
+import pytest
+from clusters import run
+from knarr import _core
+from knarr.cluster import backup_settings, backup_state, backup_status, backups, snapshot_file, snapshots
+from knarr.cluster.backup_state import Backup, State
+from knarr.cluster.config import Config, load, settle, write_private
+from knarr.cluster.refusal import Refusal
+from knarr.kits import age, age_keys
+
+from tests.backups import kills
+
+HOST = {"node_name": "a", "node_ip": "127.0.0.1"}
+IDENTITY = bytes(range(32))
+RECIPIENT = age_keys.format_recipient(age.recipient_of(IDENTITY))
+
+
+@pytest.fixture(scope="module")
+def store_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("saved")
+    store = _core.Store.open(directory / "store")
+    try:
+        store.save(directory / "file")
+    finally:
+        store.close()
+    return directory / "file"
+
+
+@pytest.fixture
+def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
+    made = settle(str(tmp_path / "data"), HOST | {"snapshot_retention": 1})
+    made.save()
+    for name in snapshot_file.KEYS:
+        write_private(made.paths.data_dir / name, f"the secret of {name}".encode())
+    monkeypatch.setattr(snapshots, "saved_store", kills.saving(store_file))
+    return made
+
+
+def restore(file: Path, directory: Path, *identities: bytes, **given) -> Config:
+    snapshots.restore(str(directory), file, HOST | given, print, identities)
+    return load(str(directory))
+
+
+def test_retention_deletes_only_its_own_old_backups(config: Config) -> None:
+    config = dataclasses.replace(config, snapshot_retention=2)
+    replaced, old = (Path(backups.make(config).path) for _ in range(2))
+    replaced.write_text("now the administrator's")
+    foreign = Path(shutil.copy(old, old.with_name("knarr-a-20200101T000000Z.tar")))
+    kept = [Path(backups.make(config).path) for _ in range(3)][-2:]
+    assert set(config.paths.backups.iterdir()) == {replaced, foreign, *kept}
+
+
+def test_a_backup_that_cannot_be_restored_is_reported_and_replaces_nothing(
+    config: Config, store_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    good = backups.make(config)
+    (tmp_path / "cut").write_bytes(store_file.read_bytes()[:-5])
+    with monkeypatch.context() as patch, pytest.raises(Refusal, match="cannot be restored"):
+        patch.setattr(snapshots, "saved_store", kills.saving(tmp_path / "cut"))
+        backups.make(config)
+    assert list(config.paths.backups.iterdir()) == [Path(good.path)]
+    status = backup_status.status(config)
+    assert status["last"]["file"] == good.path and "the last backup failed" in backup_status.problem(status).message
+    backups.make(config)
+    assert backup_status.problem(backup_status.status(config)) is None
+
+
+@pytest.mark.parametrize("command", ["backup", "restore"])
+def test_a_kill_at_any_step_loses_nothing(config: Config, store_file: Path, command: str) -> None:
+    done = run(sys.executable, kills.__file__, command, config.data_dir, store_file)
+    assert done.code == 0 and int(done.out.splitlines()[-1]) > 15, done.err
+
+
+@pytest.mark.parametrize("recipients", [(), (RECIPIENT,)])
+def test_damage_is_noticed_before_anything_changes(config: Config, tmp_path: Path, recipients: tuple) -> None:
+    file = Path(backups.make(dataclasses.replace(config, snapshot_recipients=recipients)).path)
+    content = file.read_bytes()
+    assert (b"the secret" in content) != bool(recipients)
+    places = range(0, len(content), 97)
+    if not recipients:
+        with tarfile.open(file) as archive:
+            places = [place for each in archive for place in (each.offset, each.offset_data + each.size - 1)]
+    for place in places:
+        for damaged in (content[:place], content[:place] + bytes([content[place] ^ 1]) + content[place + 1 :]):
+            file.write_bytes(damaged)
+            with pytest.raises(Refusal, match=r"is damaged|is not a snapshot|for another key"):
+                restore(file, tmp_path / "new", IDENTITY)
+            assert not (tmp_path / "new").exists()
+
+
+def test_an_encrypted_backup_needs_one_of_its_keys(config: Config, tmp_path: Path) -> None:
+    other = snapshots.create_key(tmp_path / "key")
+    file = Path(backups.make(dataclasses.replace(config, snapshot_recipients=(RECIPIENT, other))).path)
+    with pytest.raises(Refusal, match="is encrypted"):
+        restore(file, tmp_path / "new")
+    with pytest.raises(Refusal, match="was encrypted for another key"):
+        restore(file, tmp_path / "new", age.new_identity())
+    assert snapshots.verify(file, snapshot_file.identities_in(tmp_path / "key"))["by"] == "a"
+    assert restore(file, tmp_path / "new", IDENTITY).snapshot_recipients == (RECIPIENT, other)
+    with pytest.raises(Refusal, match="line 1: expected a private key"):
+        snapshot_file.identities_in(file)
+
+
+def test_a_restored_master_has_the_security_settings_unless_others_are_given(config: Config, tmp_path: Path) -> None:
+    admission = tmp_path / "admission.yaml"
+    admission.write_text("{apiVersion: apiserver.config.k8s.io/v1, kind: AdmissionConfiguration}")
+    login = {"oidc_issuer_url": "https://a", "oidc_client_id": "old", "admission_control_config_file": str(admission)}
+    file = Path(backups.make(dataclasses.replace(config, **login)).path)
+    admission.unlink()
+    restored = restore(file, tmp_path / "new", oidc_client_id="new")
+    assert (restored.oidc_issuer_url, restored.oidc_client_id) == ("https://a", "new")
+    assert "AdmissionConfiguration" in Path(restored.admission_control_config_file).read_text()
+
+
+def test_a_restore_overwrites_no_data(config: Config, tmp_path: Path) -> None:
+    file = Path(backups.make(config).path)
+    with pytest.raises(Refusal, match="holds a cluster") as raised:
+        restore(file, config.paths.data_dir)
+    assert raised.value.hint.startswith("first copy the snapshot out")
+    restore(file, tmp_path / "new").paths.config.unlink()
+    with pytest.raises(Refusal, match="store holds data"):
+        restore(file, tmp_path / "new")
+
+
+def test_a_key_on_another_mount_is_not_copied_into_the_data_directory(config: Config, tmp_path: Path) -> None:
+    config = dataclasses.replace(config, encryption_provider_config=str(tmp_path / "keys.yaml"))
+    with pytest.raises(Refusal, match="would copy the key"):
+        backups.make(config)
+    backups.make(dataclasses.replace(config, snapshot_dir=str(tmp_path / "elsewhere")))
+    backups.make(dataclasses.replace(config, snapshot_recipients=(RECIPIENT,)))
+
+
+@pytest.mark.parametrize(
+    ("schedule", "last", "due"),
+    [
+        ("@every 6h", None, 100_600),
+        ("@every 6h", 90_000, 111_600),
+        ("@every 6h", 1, 100_600),  # missed
+        ("@every 6h", 900_000, 100_600),  # the clock was set back
+        ("@every 5s", None, 100_005),
+        ("*/15 * * * *", 100_801, 101_700),
+    ],
+)
+def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | None, due: int) -> None:
+    config = dataclasses.replace(config, snapshot_schedule_cron=schedule)
+    state = State((Backup("", 1, last),) if last else ())
+    assert backup_state.scheduled(config, state, 100_000, 101_000) == due
+    assert [backup_state.is_overdue(config, state, 100_000, due + late) for late in (3000, 4000)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("given", "error"),
+    [
+        ({"snapshot_retention": 0}, "would keep no backup"),
+        ({"snapshot_schedule_cron": "daily"}, "'daily' is invalid"),
+        ({"snapshot_schedule_cron": "0 0 30 2 *"}, "never comes"),
+        ({"snapshot_recipients": (RECIPIENT[:-1],)}, "is not a public key"),
+        ({"snapshot_recipients": (age_keys.format_recipient(bytes(32)),)}, "is not a public key"),
+        ({"snapshot_recipients": (age_keys.format_identity(IDENTITY),)}, "recipients has a private key$"),
+        ({"snapshot_dir": "/mnt", "role": "node"}, "is for masters"),
+    ],
+)
+def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) -> None:
+    with pytest.raises(Refusal, match=error):
+        settle(str(tmp_path), HOST | given)
+
+
+def test_backups_can_be_switched_off(config: Config) -> None:
+    config = dataclasses.replace(config, snapshot_schedule_cron=backup_settings.NEVER)
+    assert backup_status.lines(backup_status.status(config)) == ["backup      none yet (not scheduled)"]
+
+
+@pytest.mark.parametrize("size", [0, 1, age.CHUNK_BYTES, age.CHUNK_BYTES + 1, 2 * age.CHUNK_BYTES])
+def test_age_notices_a_missing_last_chunk(size: int) -> None:
+    file = io.BytesIO()
+    writer = age.Writer(file, [age.recipient_of(IDENTITY)])
+    writer.write(bytes(size))
+    writer.finish()
+    assert age.Reader(io.BytesIO(file.getvalue()), [IDENTITY]).read() == bytes(size)
+    last = (size - 1) % age.CHUNK_BYTES + 17 if size else 16
+    with pytest.raises(age.Damaged):
+        age.Reader(io.BytesIO(file.getvalue()[:-last]), [IDENTITY]).read()
