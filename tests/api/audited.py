@@ -341,6 +341,8 @@ def general(event: dict[str, Any]) -> Any:
     annotations = event.get("annotations", {})
     for key in [key for key in annotations if key.startswith("apiserver.latency.k8s.io/")]:  # of slow requests only
         del annotations[key]
+    if extra := event["user"].get("extra"):  # knarr also tells which host a certificate belongs to
+        event["user"]["extra"] = {key: values for key, values in extra.items() if not key.startswith("knarr.dev/")}
     if event.get("responseObject", {}).get("kind") in ("TokenRequest", "SubjectAccessReview"):
         event["responseObject"]["metadata"].pop("managedFields", None)  # knarr has none in what it does not store
     text = json.dumps(event)

@@ -60,6 +60,15 @@ def completed(log, text):
     return eventually(find)[0]
 
 
+def test_events_equal_those_of_kube_apiserver(served, log, tmp_path):
+    names = audited.send_all(served.server.port, served.send.pki, served.cluster.kubeconfig, tmp_path)
+    found, expected = audited.events_of(log, names), {name: [] for name in names}
+    for event in map(json.loads, audited.RECORDING.read_text().splitlines()):
+        expected[event["auditID"]].append(event)
+    for name in names:
+        assert found[name] == expected[name], name
+
+
 def test_requests_from_within_the_server_are_audited(served, log):
     space = served.send.namespace("inside")
     served.cluster.add_nodes(1)

@@ -80,8 +80,8 @@ def test_a_joining_master_audits_too_and_one_that_stops_is_reported(tmp_path, st
         request(second, "at-second")
         eventually(lambda: "at-second" in (second.data_dir / "logs" / "audit.log").read_text())
         eventually(lambda: first.status()["security"] == {"differences": {}, "notCompared": []})
+        eventually(lambda: receiver.has("at-second"))
         assert second.down().code == 0
-        assert receiver.has("at-second")
 
         second.flags = ("--audit-webhook-config-file=none",)
         done = second.up()
