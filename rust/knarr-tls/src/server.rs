@@ -70,12 +70,12 @@ impl ServerCertVerifier for ServerVerifier {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         if let Some(replacement) = self.replacement() {
-            return replacement.verify_server_cert(leaf, intermediates, name, ocsp, now);
+            return replacement.verify_server_cert(leaf, intermediates, name, &[], now);
         }
         let parsed = ParsedCertificate::try_from(leaf)?;
         if self.trusted.iter().any(|trusted| trusted[..] == leaf[..])
