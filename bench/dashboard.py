@@ -18,10 +18,10 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.workloads import PODS
 from knarr.load.nodes import HollowNodes
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Page
 
 from bench.browser import chromium, dashboard
-from bench.processes import MB, resident_bytes
+from bench.processes import MB, command_of, resident_bytes, with_children
 from bench.results import KNARR, Figure, column
 from bench.sides import Knarr
 
@@ -45,7 +45,7 @@ def measure(directory: Path) -> list[Figure]:
     ):
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         page.set_default_timeout(WAIT_MILLISECONDS_MAX)
-        with peak_memory(renderers(browser)) as peak:
+        with peak_memory() as peak:
             times = list(tour(page, url, nodes, pods))
         memory = [
             ("memory of the tab", "MB", peak[0] / MB),
@@ -86,19 +86,19 @@ def rss(pid: int) -> int:
     return resident_bytes([pid], "Rss")
 
 
-def renderers(browser: Browser) -> list[int]:
-    processes = browser.new_browser_cdp_session().send("SystemInfo.getProcessInfo")["processInfo"]
-    return [each["id"] for each in processes if each["type"] == "renderer"]
+def renderers() -> list[int]:
+    """The processes of tabs. A navigation may move a tab to a new one."""
+    return [pid for pid in with_children([os.getpid()]) if "--type=renderer" in " ".join(command_of(pid))]
 
 
 @contextmanager
-def peak_memory(pids: list[int]) -> Iterator[list[int]]:
-    """The highest Rss of any of these processes, sampled twice a second."""
+def peak_memory() -> Iterator[list[int]]:
+    """The highest Rss of any renderer, sampled twice a second."""
     peak, done = [0], threading.Event()
 
     def sample() -> None:
         while not done.wait(0.5):
-            peak[0] = max(peak[0], *map(rss, pids))
+            peak[0] = max([peak[0], *map(rss, renderers())])
 
     thread = threading.Thread(target=sample)
     thread.start()

@@ -85,7 +85,7 @@ async def masters(http: HttpClient) -> list[Object]:
         return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
     return [
         {
-            "name": each["name"],
+            "name": each["name"] or "master",  # that of a `Cluster` has none
             "address": each["address"].rpartition(":")[0],
             "role": "leader" if each["leads"] else "follower" if each["voter"] else "learner",
             # a follower hears only from the leader

@@ -102,16 +102,24 @@ async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamRespo
     return response
 
 
+def _disconnect(server: web.Server) -> None:
+    """This cancels the handlers. A shutdown would wait for them, and one that follows logs never ends."""
+    for connection in server.connections:
+        if connection.transport is not None:
+            connection.transport.abort()
+
+
 @asynccontextmanager
 async def serve(http: HttpClient, port: int) -> AsyncIterator[str]:
     """Serves the dashboard, and yields its URL with a new token. port 0: any free one. Raises OSError."""
     api, token = Api(http), secrets.token_urlsafe(32)
     server = web.Server(partial(_handle, api, token), access_log=None, handler_cancellation=True)
-    runner = web.ServerRunner(server, shutdown_timeout=0.1)
+    runner = web.ServerRunner(server)
     async with AsyncExitStack() as stack:
         stack.push_async_callback(api.close)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
+        stack.callback(_disconnect, server)
         await web.TCPSite(runner, ADDRESS, port).start()
         # A browser does not send the fragment to the server, and the page removes it from the address bar.
         yield f"http://{ADDRESS}:{runner.addresses[0][1]}/#token={token}"

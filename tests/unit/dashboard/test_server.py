@@ -265,6 +265,15 @@ async def test_wrong_input_gets_a_message(dashboard):
     assert (await until(rejected))["code"] == 400
 
 
+async def test_stopping_ends_a_stream_that_follows_logs(cluster):
+    async with aiohttp.ClientSession() as session:
+        async with started(cluster) as dashboard:
+            headers = {"Authorization": f"Bearer {dashboard.token}"}
+            response = await session.get(f"{dashboard.origin}/data/search?follow=true", headers=headers)
+        with pytest.raises(aiohttp.ClientError):
+            await response.read()
+
+
 async def test_sources_stop_when_they_are_idle_or_too_many():
     running = set()
 

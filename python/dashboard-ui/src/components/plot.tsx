@@ -4,7 +4,6 @@ import { useStore } from "../store";
 import { color, theme } from "../theme";
 import { useSize } from "./size";
 
-const HEIGHT = 130;
 const SECONDS_MIN = 120;
 const BINARY_STEPS = Array.from({ length: 60 }, (_, power) => 2 ** power);
 
@@ -20,12 +19,12 @@ function clock(seconds: number): string {
   return new Date(seconds * 1000).toTimeString().slice(0, 8);
 }
 
-function options(width: number, format: Props["format"], binary?: boolean): uPlot.Options {
+function options(width: number, height: number, format: Props["format"], binary?: boolean): uPlot.Options {
   const axis = { stroke: color("muted"), font: "11px system-ui, sans-serif", ticks: { show: false } };
   const line = color("accent");
   return {
     width,
-    height: HEIGHT,
+    height,
     padding: [8, 26, 0, 0],
     legend: { show: false },
     cursor: { show: false },
@@ -49,19 +48,19 @@ function options(width: number, format: Props["format"], binary?: boolean): uPlo
 }
 
 export function Plot({ times, values, format, binary }: Props) {
-  const [box, { width }] = useSize<HTMLDivElement>();
+  const [box, { width, height }] = useSize<HTMLDivElement>();
   const plot = useRef<uPlot | null>(null);
   const themeName = useStore(theme);
   // biome-ignore lint/correctness/useExhaustiveDependencies: the colors depend on the theme, and new data needs no new plot
   useEffect(() => {
     if (!box.current || !width) return;
-    const created = new uPlot(options(width, format, binary), [times, values], box.current);
+    const created = new uPlot(options(width, height, format, binary), [times, values], box.current);
     plot.current = created;
     return () => {
       plot.current = null;
       created.destroy();
     };
-  }, [width, themeName]);
+  }, [width, height, themeName]);
   useEffect(() => plot.current?.setData([times, values]), [times, values]);
   return <div class="plot" ref={box} />;
 }
