@@ -13,7 +13,9 @@
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 #   helm, traefik, argocd, redis-server
 #       the programs of tests/clients.sh; only from conda-forge
-#   prometheus, promtool
+#   prometheus
+#       only from conda-forge: Debian's build has no discovery in Kubernetes
+#   promtool
 #       from Debian's package, which is only unpacked, in the version that apt has
 # A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
 set -eu
@@ -48,8 +50,8 @@ csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
 csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
-traefik | redis-server) conda_package=$name ;;
-prometheus | promtool) debian_package=prometheus ;;
+traefik | redis-server | prometheus) conda_package=$name ;;
+promtool) debian_package=prometheus ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
 
@@ -66,7 +68,8 @@ helm) project=$name version=${2:-4.2.0} ;;
 argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-3.7.1} ;;
 redis-server) project=$name version=${2:-8.8.0} ;;
-prometheus | promtool) project=prometheus version=debian ;;
+prometheus) project=$name version=${2:-2.34.0} ;;
+promtool) project=$name version=debian ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
 esac
 conda_version=$version
@@ -88,7 +91,7 @@ from_debian() {
     [ -n "$debian_package" ] || return 1
     (cd "$directory" && apt-get -qq -o APT::Sandbox::User=root download "$debian_package" && dpkg-deb -x ./*.deb root && rm ./*.deb) >&2 ||
         fail "cannot download the package $debian_package" "run this on Debian 12, after apt-get update"
-    for each in "$directory"/root/usr/bin/*; do ln -sf "root/usr/bin/${each##*/}" "$directory"; done
+    ln -sf "root/usr/bin/$name" "$program"
 }
 
 # Kubernetes' go.mod names its libraries as directories. Outside its repository they are modules with their own versions.

@@ -16,7 +16,7 @@ scrape_configs:
     tls_config: &tls {ca_file: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
     authorization: &token {credentials_file: /var/run/secrets/kubernetes.io/serviceaccount/token}
     kubernetes_sd_configs:
-      - role: endpointslice
+      - role: endpoints
         namespaces: {names: [default]}
     relabel_configs:
       - {source_labels: [__meta_kubernetes_service_name], regex: kubernetes, action: keep}

@@ -28,8 +28,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: knarr-monitoring, namespace: default}
 rules:
-  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
-  - {apiGroups: [""], resources: [services, pods], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [endpoints, services, pods], verbs: [list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
