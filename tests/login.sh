@@ -1,7 +1,7 @@
 #!/bin/sh
 # Logs in at a real OIDC provider with kubectl, and checks the suite's cases of login and admission against kube-apiserver.
 # usage: sh tests/login.sh [PYTEST ARGUMENT ...]
-# Needs Node.js 20 or later, with npm.
+# Needs Node.js with npm.
 set -eu
 cd "$(dirname "$0")/.."
 . deploy/lib.sh

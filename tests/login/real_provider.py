@@ -96,11 +96,11 @@ def test_a_user_works_with_kubectl_on_every_master(tmp_path: Path, store: str) -
         flags += stack.enter_context(etcd(tmp_path / "etcd")).flags if store == "etcd" else ()
         # The masters start while the provider is down.
         first = stack.enter_context(cluster(tmp_path, "127.77.32.1", "hollow", *flags))
-        second = Cluster(tmp_path / "second", "127.77.32.2", first.port, "hollow")
+        second = Cluster(tmp_path / "second", "127.77.32.2", free_port("127.0.0.1"), "hollow")
         stack.callback(second.down, "--purge")
         join = run(KNARR, "token", "create", "--print-join-command", "--master", "--data-dir", first.data_dir).out
         own = ("--data-dir", second.data_dir, "--node-name=second", "--runtime=hollow", f"--node-ip={second.address}")
-        done = run(KNARR, *join.split()[1:], *own)
+        done = run(KNARR, *join.split()[1:], *own, f"--port={second.port}")
         assert done.code == 0, done.err
         assert "connection refused" in run(KNARR, "status", "--data-dir", second.data_dir).err
         first.ok("create", "clusterrolebinding", "developers", "--clusterrole=edit", "--group=oidc:developers")
