@@ -28,14 +28,20 @@ def files_with(pattern: str, places: tuple[str, ...]) -> set[str]:
 @pytest.mark.parametrize(
     ("pattern", "places", "readers"),
     [
-        # The entry points of the two servers. The proxy takes only the host from the URL.
-        (r"(?<!event)\.uri\b(?!\([^)]|\.authority\(\))|RequestInfo::parse", GATEWAY, {"serve.rs", "node_server.rs"}),
+        # The entry points of the two servers. The proxy takes only the host from the URL. Audit records it.
+        (
+            r"(?<!event)\.uri\b(?!\([^)]|\.authority\(\))|RequestInfo::parse",
+            GATEWAY,
+            {"serve.rs", "node_server.rs", "mod.rs", "trail.rs"},
+        ),
         (r"Query::parse", GATEWAY, {"request_info.rs", "node_server.rs"}),
         # Impersonation decodes the names of headers.
         (r"query::(?:decode|\{[^}]*\bdecode\b)", GATEWAY, {"request_info.rs", "node_server.rs", "impersonate.rs"}),
         # The raw path selects routes that are no resources, and the proxy builds links with it.
-        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs"}),
-        (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, set()),
+        # Authentication and audit compare it with their lists of paths.
+        (r"\b(?:info|target|request)\.path\b(?!\()", GATEWAY, {"serve.rs", "endpoint.rs", "mod.rs"}),
+        # The audit webhook parses the URL of its receiver.
+        (r"\b(?:parse_qsl?|urlsplit|urlparse|unquote)\b", PYTHON_SERVERS, {"webhook.py"}),
         (r"path\.(?:split|r?partition|[lr]?strip|startswith)\(", PYTHON_SERVERS[1:], {"access.py"}),
         # Discovery uses it as the key of a cache. Other routes have `request.params`.
         (r"\brequest\.path\b", PYTHON_SERVERS[:1], {"discovery.py"}),
