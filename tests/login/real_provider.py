@@ -36,7 +36,10 @@ class StopAtClient(urllib.request.HTTPRedirectHandler):
 
 
 def browser(ca: Path):
-    https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=ca))
+    # The certificate has the name of its CA, so OpenSSL takes it for a self-signed one.
+    context = ssl.create_default_context(cafile=ca.with_name("etcd.crt"))
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    https = urllib.request.HTTPSHandler(context=context)
     handlers = (https, urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor(), StopAtClient())
     opener = urllib.request.build_opener(*handlers)
 
