@@ -39,8 +39,8 @@ impl<T, const N: usize> Family<T, N> {
     /// Calls `write` with the escaped labels of each series.
     pub fn each(&self, mut write: impl FnMut(&str, &T)) {
         for (values, series) in self.series.read().iter() {
-            let pair = |(name, value): (&&str, &Box<str>)| format!("{name}=\"{}\"", escape(value));
-            write(&self.names.iter().zip(values).map(pair).collect::<Vec<_>>().join(","), series);
+            let pairs = self.names.iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escape(value)));
+            write(&pairs.collect::<Vec<_>>().join(","), series);
         }
     }
 }
