@@ -119,6 +119,8 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
         with open(config.root_ca, encoding="ascii") as file:  # noqa: ASYNC230 - a kilobyte, once
             settings["root_ca"] = file.read()
     metrics = Metrics()
+    for controller in controllers:
+        metrics.queue(controller.name)  # also on a master that does not lead
     sources: dict[Resource, Source] = {}
     for resource, (fields, indexes, labels) in union(controllers).items():
         sources[resource] = Source(client, resource, View(fields, indexes=indexes, label_index=labels))
