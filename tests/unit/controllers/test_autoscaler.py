@@ -32,12 +32,14 @@ class Target:
 
     def get(self, path: str) -> Object | ApiError:
         path = unquote(path)
-        if path.endswith("/deployments/web/scale"):
+        if path.endswith(("/deployments/web/scale", "/v1/namespaces/n/things/web/scale")):
             return {"spec": {"replicas": self.replicas}, "status": {"replicas": self.replicas, "selector": "app=web"}}
         if path == "/api/v1/namespaces/n/pods?labelSelector=app=web":
             return {"items": [self.pod(n) for n in range(self.replicas)]}
         if path == "/apis/metrics.k8s.io/v1beta1/namespaces/n/pods?labelSelector=app=web" and "metrics" in self.served:
             return {"items": [self.metrics(n) for n in range(self.replicas)] if self.cpu else []}
+        if path == "/apis/example.com":
+            return {"versions": [{"version": "v2"}, {"version": "v1"}]}
         if path == "/apis/example.com/v1":
             return {"resources": [{"name": "things", "kind": "Thing"}]}
         return NotFound(404, "NotFound", "404 page not found" if "metrics.k8s.io" in path else f"{path} is not there")
@@ -270,6 +272,12 @@ def test_a_target_that_is_not_there() -> None:
     assert condition(w, "AbleToScale")[2] == missing + '"Other" in group "example.com"'
 
 
+def test_a_target_is_found_after_its_version_was_retired() -> None:
+    w, target = made(kind="Thing", group="example.com/v1alpha1"), Target(2, "100m")
+    look(w, target)
+    assert target.replicas == 4
+
+
 def test_two_autoscalers_of_the_same_pods_do_nothing() -> None:
     w, target = made(), Target(2, "100m")
     spec = w.of(AUTOSCALERS)[0]["spec"]
@@ -348,6 +356,22 @@ def total(value: str) -> Object:
             ["1500m"],
             3,
             {"value": "1500m"},
+        ),
+        (
+            "Object",
+            THING | total("1") | {"describedObject": {"apiVersion": "/v1", "kind": "Namespace", "name": "n"}},
+            f"{CUSTOM}/metrics/rate",
+            ["2"],
+            4,
+            {"value": "2"},
+        ),
+        (
+            "Object",
+            THING | total("1") | {"describedObject": {"apiVersion": "example.com/v0", "kind": "Thing", "name": "t"}},
+            f"{CUSTOM}/things.example.com/t/rate",
+            ["2"],
+            4,
+            {"value": "2"},
         ),
         (
             "External",

@@ -47,12 +47,23 @@ def measure(views: Views, kind: str, source: Object, workload: Workload) -> tupl
 
 
 def find_resource(views: Views, reference: Object) -> Resource | None:
-    """The resource of a CrossVersionObjectReference, from discovery."""
-    group, _, version = (reference.get("apiVersion") or "v1").rpartition("/")
+    """The resource of a CrossVersionObjectReference, from discovery. Its version may no longer be served."""
+    group, _, version = reference.get("apiVersion", "").rpartition("/")
+    kind = reference["kind"]
+    if not group:
+        return _resource_in(views, "", "v1", kind)
+    if resource := _resource_in(views, group, version, kind):
+        return resource
+    (served,) = views.ask(Question(f"/apis/{group}"))
+    versions = [] if isinstance(served, ApiError) else served.get("versions") or []
+    return next(filter(None, (_resource_in(views, group, each["version"], kind) for each in versions)), None)
+
+
+def _resource_in(views: Views, group: str, version: str, kind: str) -> Resource | None:
     (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
     listed = [] if isinstance(served, ApiError) else served.get("resources") or []
-    plural = next((one["name"] for one in listed if one["kind"] == reference["kind"] and "/" not in one["name"]), None)
-    return None if plural is None else Resource(group, version, plural, reference["kind"])
+    plural = next((one["name"] for one in listed if one["kind"] == kind and "/" not in one["name"]), None)
+    return None if plural is None else Resource(group, version, plural, kind)
 
 
 def _of_pods(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
@@ -89,7 +100,7 @@ def _of_object(views: Views, source: Object, workload: Workload) -> tuple[int, s
 
 def _subject(views: Views, about: Object) -> str:
     """The part of the path that names an object. A Namespace always means the autoscaler's own."""
-    if about["kind"] == "Namespace" and "/" not in about.get("apiVersion", ""):
+    if about["kind"] == "Namespace" and not about.get("apiVersion", "").rpartition("/")[0]:
         return "metrics"
     resource = find_resource(views, about)
     if resource is None:
