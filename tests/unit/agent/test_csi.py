@@ -111,7 +111,9 @@ class Node:
         common |= {key: spec[key] for key in common.keys() & spec.keys()}
         source = {"driver": self.name, "volumeHandle": "h", **(csi or {})}
         await self.create(VOLUMES, spec={**common, **spec, "capacity": {"storage": "1Gi"}, "csi": source})
-        await self.create(CLAIMS, spec={**common, "volumeName": self.name, "resources": {"requests": {"storage": "1"}}})
+        await self.create(
+            CLAIMS, spec={**common, "volumeName": self.name, "resources": {"requests": {"storage": "1Gi"}}}
+        )
 
         async def is_ready() -> bool:
             return (await self.claim())["status"]["phase"] == "Bound" and self.csi.registered(self.name) is not None
@@ -374,6 +376,25 @@ async def test_expansion(node: Node, stage: Any, code: Any, capacity: str, stage
     assert (status.get("allocatedResourceStatuses") or {}).get("storage") == stage_after
     sizes = [request["capacity_range"]["required_bytes"] for request in node.requests("NodeExpandVolume")]
     assert sizes == ([] if stage == "ControllerResizeInProgress" else [str(2 << 30)])
+
+
+@pytest.mark.parametrize(("allocated", "stage"), [("1Gi", "NodeResizeInProgress"), ("2Gi", "NodeResizeInfeasible")])
+async def test_a_failing_expansion_ends_if_the_claim_requests_another_size(
+    node: Node, allocated: str, stage: str
+) -> None:
+    node.set_capabilities("EXPAND_VOLUME")
+    await node.prepare()
+    node.errors = {"NodeExpandVolume": grpc.StatusCode.INTERNAL}
+    status = {
+        "capacity": {"storage": "1Mi"},
+        "allocatedResources": {"storage": allocated},
+        "allocatedResourceStatuses": {"storage": "NodeResizePending"},
+    }
+    await node.client.patch(CLAIMS, node.name, {"status": status}, "default", subresource="status")
+    pod = node.pod()
+    for expected in ("NodeResizeInProgress", stage):
+        assert "NodeExpandVolume failed" in (await pod.setup())["v"]
+        assert (await node.claim())["status"]["allocatedResourceStatuses"] == {"storage": expected}
 
 
 async def test_statistics_come_from_the_driver(node: Node) -> None:

@@ -58,7 +58,7 @@ class Expansion:
         try:
             await expand(size_bytes)
         except DriverError as error:
-            await self._failed(claim, error)
+            await self._failed(claim, size_bytes, error)
             return
         if reported < size_bytes:
             done = {"capacity": {"storage": size["storage"]}, "allocatedResourceStatuses": {"storage": None}}
@@ -67,7 +67,7 @@ class Expansion:
         text = f"MountVolume.NodeExpandVolume succeeded {subject} {self._manager.node_name}"
         self._context.inform("FileSystemResizeSuccessful", text)
 
-    async def _failed(self, claim: Mapping[str, Any], error: DriverError) -> None:
+    async def _failed(self, claim: Mapping[str, Any], size_bytes: int, error: DriverError) -> None:
         if error.is_final and _stage(claim):
             condition = {
                 "type": "NodeResizeError",
@@ -75,7 +75,11 @@ class Expansion:
                 "lastTransitionTime": timestamp(time.time_ns()),
                 "message": f"failed to expand pvc with {error}",
             }
-            stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE else _stage(claim)
+            # The resizer takes up a changed request only after this attempt has ended.
+            requested = whole(amount(claim["spec"]["resources"].get("requests"), "storage"))
+            has_failed = any(each["type"] == "NodeResizeError" for each in claim["status"].get("conditions") or ())
+            is_superseded = has_failed and requested != size_bytes
+            stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE or is_superseded else _stage(claim)
             conditions = [*_conditions_except(claim, "NodeResizeError"), condition]
             await self._update(claim, conditions=conditions, allocatedResourceStatuses={"storage": stage})
         if error.code != "FailedPrecondition":
