@@ -117,7 +117,6 @@ def written() -> list[Case]:
         Case("zone-incomplete", [endpoint("near-2", hints=here), far]),
         Case("node", [endpoint("near-2", hints=hints(ZONE, NODE)), endpoint("far-1", hints=hints(ZONE, OTHER_NODE))]),
         Case("other-proxy", [near], balancer, labels={"service.kubernetes.io/service-proxy-name": "other"}),
-        Case("labelled-headless", [near], balancer, labels={"service.kubernetes.io/headless": ""}),
         *(Case(f"flow-{name}", old, balancer, "UDP", later=new) for name, (old, new) in changes.items()),
         Case("flow-other-port", [near], balancer, "UDP", later=[near], later_port=TARGET_PORTS[1]),
         Case("unnamed-port", [near], port_name=""),
@@ -136,6 +135,7 @@ def written() -> list[Case]:
                 "address": "192.0.2.77",
             }.items()
         ),
+        Case("labelled-headless", [near], balancer, labels={"service.kubernetes.io/headless": ""}),
     ]
 
 
