@@ -7,13 +7,14 @@ import os
 import threading
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent.host import disk_io
 from knarr.agent.host.cgroups import Cgroups
 from knarr.agent.host.disk_io import DiskIo
 from knarr.agent.runtime import RuntimeCallError
-from knarr.agent.server.handlers import Whole
+from knarr.agent.server.handlers import Handlers, Whole
 from knarr.agent.volumes import measure
 from polling import until
 from scrapes import Scrape
@@ -26,6 +27,13 @@ async def scrape(node: TestNode) -> Scrape:
     response = await node.agent.handlers.handle("GET", "/metrics", {})
     assert isinstance(response, Whole) and response.code == 200
     return Scrape(response.body.decode())
+
+
+async def test_a_runtime_without_statistics_is_a_scrape_error(tmp_path: Path) -> None:
+    runtime = Mock(stats=AsyncMock(side_effect=RuntimeCallError("the runtime is down")))
+    response = await Handlers(runtime, Mock(), list, Mock(), str, tmp_path).handle("GET", "/metrics/resource", {})
+    assert isinstance(response, Whole) and response.code == 200
+    assert [line for line in response.body.splitlines() if not line.startswith(b"#")] == [b"resource_scrape_error 1"]
 
 
 async def test_the_life_of_a_pod_is_counted(tmp_path: Path) -> None:

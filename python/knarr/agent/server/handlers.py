@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -42,6 +43,8 @@ from . import host_logs, metrics
 from .access import segments
 from .logs import LogOptions, read
 from .metrics import NodeUsage, PodUsage
+
+log = logging.getLogger(__name__)
 
 Query = Mapping[str, Sequence[str]]
 RELEASED = "released.knarr.dev/"
@@ -145,8 +148,7 @@ class Handlers:
             case ["metrics", "slis"]:
                 return _metrics(prometheus.text(metrics.slis(self._health_checks)) + process_metrics())
             case ["metrics", "resource"]:
-                pods = await self._usage()
-                return _metrics(prometheus.text(metrics.resource(self._node(pods), pods)))
+                return _metrics(prometheus.text(await self._resource_metrics()))
             case ["metrics", "cadvisor"]:
                 pods = await self._usage(details=True)
                 disks = disk_io.of_machine() if self._facts().real else {}
@@ -178,6 +180,14 @@ class Handlers:
             case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
                 return await self._forward(self._pod(namespace, pod, rest[0] if rest else ""), query)
         return _text(404, "404 page not found\n")
+
+    async def _resource_metrics(self) -> list[prometheus.Family]:
+        try:
+            pods = await self._usage()
+        except RuntimeCallError as error:
+            log.warning("could not read the containers' usage: error=%s", error)
+            return [metrics.scrape_error(failed=True)]
+        return metrics.resource(self._node(pods), pods)
 
     async def _volume_usage(self) -> dict[str, list[dict[str, Any]]]:
         pending = self.volume_statistics()

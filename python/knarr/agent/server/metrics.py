@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from knarr.kits.prometheus import Family, Labels, Sample
+from knarr.kits.prometheus import Family, Labels, Sample, gauge
 from knarr.kits.quantity import amount, milli, whole
 
 from ..host.cgroups import Accounts, Interface
@@ -101,8 +101,13 @@ def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
         Family("node_memory_working_set_bytes", "gauge", held.format("node"), [Sample({}, node.working_set, node.at)]),
         Family("pod_cpu_usage_seconds_total", "counter", spent.format("pod"), pod_cpu),
         Family("pod_memory_working_set_bytes", "gauge", held.format("pod"), pod_memory),
-        Family("resource_scrape_error", "gauge", "1 if container metrics could not be read, else 0", [Sample({}, 0)]),
+        scrape_error(failed=False),
     ]
+
+
+def scrape_error(*, failed: bool) -> Family:
+    """After a failure, /metrics/resource has nothing else."""
+    return gauge("resource_scrape_error", "1 if container metrics could not be read, else 0", int(failed))
 
 
 def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, DiskIo]) -> list[Family]:
