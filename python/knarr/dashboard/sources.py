@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
@@ -11,7 +12,9 @@ from typing import Any, Final, Generic, Protocol, TypeVar, cast
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
-from knarr.kits.tasks import TaskSet
+from knarr.kits.tasks import TaskSet, describe_error
+
+_log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -93,6 +96,11 @@ class Polled(Generic[T]):
                 self.value, self.error = await self._fetch(), None
             except ApiError as error:
                 self.value, self.error = None, error
+            except Exception as error:  # noqa: BLE001 - without a result, the page would wait for ever
+                message = f"knarr dashboard failed: {describe_error(error)}"
+                if self.error is None or self.error.message != message:
+                    _log.exception(message)
+                self.value, self.error = None, ApiError(500, "InternalError", message)
             self.ready.set()
             factor = 0 if self._cheap else 1 if self.error else _COST_FACTOR  # a timeout must not cause a long pause
             await asyncio.sleep(max(self._seconds, (time.monotonic() - began) * factor))

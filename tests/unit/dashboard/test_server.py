@@ -7,6 +7,7 @@ import re
 import socket
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -272,6 +273,16 @@ async def test_stopping_ends_a_stream_that_follows_logs(cluster):
             response = await session.get(f"{dashboard.origin}/data/search?follow=true", headers=headers)
         with pytest.raises(aiohttp.ClientError):
             await response.read()
+
+
+async def test_an_unexpected_failure_is_shown_in_place_of_the_result(dashboard, monkeypatch):
+    monkeypatch.setattr("knarr.dashboard.api.diagnose_all", AsyncMock(side_effect=KeyError("spec")))
+
+    async def failure():
+        return (await dashboard.get("problems"))["error"]
+
+    error = await until(failure)
+    assert error["code"] == 500 and "spec" in error["message"]
 
 
 async def test_sources_stop_when_they_are_idle_or_too_many():
