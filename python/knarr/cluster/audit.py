@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from knarr.cluster import security
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import flag_of
+from knarr.cluster.settings import HOST, flag_of
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit import AuditOptions
@@ -41,12 +41,23 @@ def check_log_path(config: Config, before: Config | None) -> None:
     if not config.audit_log_path or (before is not None and before.audit_log_path == config.audit_log_path):
         return
     path = Path(config.audit_log_path)
+    if _is_in_use(config, path):
+        raise Refusal(f"--audit-log-path: {path} has another purpose", "name a file such as /var/log/knarr/audit.log")
     existing = next(each for each in (path, *path.parents) if os.path.exists(each))
     if not (existing.is_file() if existing == path else existing.is_dir()):
         expected = "a regular file" if existing == path else "a directory"
         raise Refusal(f"--audit-log-path: {existing} is not {expected}", "name a file such as /var/log/knarr/audit.log")
     if not os.access(existing, os.W_OK):
         raise Refusal(f"--audit-log-path: {existing} cannot be written", "check its mode, owner and file system")
+
+
+def _is_in_use(config: Config, path: Path) -> bool:
+    """Whether events would damage a file that the settings name, or one of the cluster."""
+    paths = config.paths
+    named = [getattr(config, each.field) for each in HOST if each.type == "path" and each.field != "audit_log_path"]
+    files = {os.path.realpath(each) for each in (*named, config.config_file, paths.config) if each}
+    real = Path(os.path.realpath(path))
+    return str(real) in files or any(real.is_relative_to(os.path.realpath(each)) for each in (paths.store, paths.pki))
 
 
 def options(config: Config) -> AuditOptions | None:
