@@ -85,10 +85,12 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
     import hashlib  # loads OpenSSL
 
     own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
-    return {
-        key: "set" if key in own_paths else hashlib.sha256(json.dumps(value).encode()).hexdigest()
-        for key, value in values.items()
-    }
+
+    def digest(value: Any) -> str:
+        unordered = sorted(set(value)) if isinstance(value, list | tuple) else value
+        return hashlib.sha256(json.dumps(unordered).encode()).hexdigest()
+
+    return {key: "set" if key in own_paths else digest(value) for key, value in values.items()}
 
 
 def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[str]:

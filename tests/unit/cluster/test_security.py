@@ -78,3 +78,11 @@ def test_none_switches_a_setting_off(tmp_path, policy):
 def test_a_node_rejects_the_settings(tmp_path, policy):
     with pytest.raises(Refusal, match="--audit-policy-file is for masters"):
         configured(tmp_path / "n", role="node", audit_policy_file=str(policy), audit_log_path=str(tmp_path / "a.log"))
+
+
+def test_the_order_of_a_list_is_no_difference(tmp_path):
+    first = configured(tmp_path / "m1", enable_admission_plugins=("NodeRestriction", "DenyServiceExternalIPs"))
+    second = configured(tmp_path / "m2", enable_admission_plugins=("DenyServiceExternalIPs", "NodeRestriction"))
+    assert security.inherited(second, json.loads(json.dumps(security.shared(first)))) == ({}, {})
+    with pytest.raises(Refusal, match="--enable-admission-plugins is "):
+        security.inherited(second, {"enable-admission-plugins": ["NodeRestriction"]})
