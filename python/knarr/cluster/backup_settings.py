@@ -76,9 +76,14 @@ def require_space(config: Config, target: Path, size: int) -> None:
     else:
         needed[target] = size
     for path, count in needed.items():
-        if (free := shutil.disk_usage(path).free) < count:
-            message = f"{path}: no space left: {free >> 10} KiB are free, and a snapshot needs {(count >> 10) + 1} KiB"
-            raise Refusal(message, "free some space there")
+        require_free(path, count)
+
+
+def require_free(path: Path, count: int) -> None:
+    """Raises Refusal unless this many bytes are free there. Raises OSError."""
+    if (free := shutil.disk_usage(path).free) < count:
+        message = f"{path}: no space left: {free >> 10} KiB are free, and a snapshot needs {(count >> 10) + 1} KiB"
+        raise Refusal(message, "free some space there")
 
 
 def require_key_apart(config: Config) -> None:

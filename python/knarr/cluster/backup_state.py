@@ -66,7 +66,8 @@ def scheduled(config: Config, state: State, started: float, now: float) -> float
     earliest = started + min(FIRST_SECONDS, after(after(started)) - after(started))
     if state.succeeded is None or state.succeeded > now:  # the clock was set back
         return earliest
-    return max(earliest, after(state.succeeded))
+    retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
+    return max(earliest, min(after(state.succeeded), retry))
 
 
 def is_overdue(config: Config, state: State, started: float, now: float) -> bool:

@@ -23,10 +23,13 @@ def status(config: Config) -> dict[str, Any] | None:
     state, now, server = backup_state.read(config), time.time(), role_of(config, "server")
     last = state.backups[-1] if state.backups else None
     due = failure = None
+    is_gone = False
     if backup_settings.is_scheduled(config):
         started = now - server.age_seconds() if server else now
         due = backup_state.scheduled(config, state, started, now)
         failure = _obstacle(config, state)
+        if failure is None and last and os.path.dirname(last.path) == str(backup_settings.directory(config)):
+            is_gone = not os.path.lexists(last.path)  # only this directory is known to respond
         if failure is None and state.error:
             failure = Refusal(
                 f"the last backup failed: {state.error}", f"{state.hint}; then make one with `knarr snapshot save`"
@@ -38,6 +41,7 @@ def status(config: Config) -> dict[str, Any] | None:
         "schedule": config.snapshot_schedule_cron,
         "encrypted": bool(config.snapshot_recipients),
         "last": last and {"file": last.path, "bytes": last.size, "ageSeconds": max(0, int(now - last.taken))},
+        "lastIsGone": is_gone,
         "nextInSeconds": due and max(0, int(due - now)),
         "problem": failure and {"message": failure.message, "hint": failure.hint},
     }
@@ -71,7 +75,8 @@ def lines(found: dict[str, Any] | None) -> list[str]:
     if found is None:
         return []
     last, due = found["last"], found["nextInSeconds"]
-    parts = [f"{_duration(last['ageSeconds'])} ago, {last['file']}" if last else "none yet"]
+    gone = ", which is GONE" if found["lastIsGone"] else ""
+    parts = [f"{_duration(last['ageSeconds'])} ago, {last['file']}{gone}" if last else "none yet"]
     parts.append("FAILING" if found["problem"] else "not scheduled" if due is None else f"next in {_duration(due)}")
     return [f"backup      {parts[0]} ({parts[1]})"]
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from knarr.cluster import backup_settings, backup_state, notify
@@ -25,6 +26,7 @@ from knarr.kits import prometheus
 POLL_SECONDS: Final = 30  # the clock may be set, and users make backups too
 BACKUP_SECONDS_MAX: Final = 3 * 3600
 INTERRUPT_SECONDS_MAX: Final = 2
+OOM_SCORE: Final = 1000  # if the second store does not fit into memory, the kernel kills the backup, not the server
 log = logging.getLogger(__name__)
 
 
@@ -87,6 +89,8 @@ class BackupTimer:
         with subprocess.Popen(
             arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         ) as child:
+            with suppress(OSError):  # it may have ended
+                Path(f"/proc/{child.pid}/oom_score_adj").write_text(str(OOM_SCORE))
             while not self.stopping.is_set() and time.monotonic() < end:
                 with suppress(subprocess.TimeoutExpired):
                     output = child.communicate(timeout=0.2)[0]

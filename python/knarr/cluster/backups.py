@@ -42,7 +42,10 @@ def _make(config: Config) -> Backup:
     now = time.time()
     file = _free_name(config, state, now)
     backup_state.write(config, replace(state, pending=Backup(str(file), 0, now)))
-    with snapshots.verified_draft(config, file):
+    with snapshots.verified_draft(config, file) as about:
+        if about.get(snapshots.NO_LEADER):
+            hint = "start or reconnect the other masters (`knarr snapshot save FILE` saves what this one has)"
+            raise Refusal("this master has no leader, so its data may be out of date", hint)
         made = Backup(str(file), snapshots.draft_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=made))
         snapshots.publish(file)

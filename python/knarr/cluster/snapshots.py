@@ -34,6 +34,7 @@ from knarr.kits.paths import make_directory, sync_directory
 
 ENCRYPTION_KEYS = "encryption-config.yaml"
 SECURITY_SETTINGS = "security.json"
+NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
 SAVE_SECONDS_MAX = 600.0  # without the file growing
 # A restored store continues at a revision that the lost one cannot have reached.
 SKIPPED_REVISIONS = 10**9
@@ -110,15 +111,22 @@ def publish(file: Path) -> None:
 
 
 def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
-    """Let the server write its store. Returns the description and the file. Raises Refusal."""
+    """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
+    found = group(config)
+    # The server writes to the store's disk, before the size of the file is known.
+    backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
-        "cluster": group(config)["cluster"],
+        "cluster": found["cluster"],
         "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
         "by": config.node_name,
         "masters": masters.known(config),
         "settings": config.shared(),
     }
     with failing_as("cannot save a snapshot"):
+        if found["standing"]["serves"]:
+            call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
+        else:
+            about[NO_LEADER] = True
         data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
     await_written(config, data)
     return about, data

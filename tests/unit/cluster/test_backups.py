@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from clusters import run
 from knarr import _core
-from knarr.cluster import backup_settings, backup_state, backup_status, backups, snapshot_file, snapshots
+from knarr.cluster import backup_settings, backup_state, backup_status, backup_timer, backups, snapshot_file, snapshots
 from knarr.cluster.backup_state import Backup, State
 from knarr.cluster.config import Config, load, settle, write_private
 from knarr.cluster.refusal import Refusal
@@ -174,6 +174,57 @@ def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | 
 def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) -> None:
     with pytest.raises(Refusal, match=error):
         settle(str(tmp_path), HOST | given)
+
+
+def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_one(config: Config) -> None:
+    config = dataclasses.replace(config, snapshot_schedule_cron="@every 6h")
+    state = State((Backup("", 1, 100_000),), error="no space", failed=101_000)
+    assert backup_state.scheduled(config, state, 90_000, 101_001) == 101_300
+
+
+def test_the_status_says_when_the_last_backup_is_gone(config: Config) -> None:
+    file = Path(backups.make(config).path)
+    assert f"{file} (next in" in backup_status.lines(backup_status.status(config))[0]
+    file.unlink()
+    assert f"{file}, which is GONE" in backup_status.lines(backup_status.status(config))[0]
+
+
+def test_the_server_is_not_asked_for_a_copy_that_would_fill_its_disk(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.undo()
+    size = shutil.disk_usage(config.data_dir).total
+    monkeypatch.setattr(snapshots, "group", lambda _config: {"cluster": "1", "live_bytes": size})
+    monkeypatch.setattr(snapshots, "call", lambda *_request: pytest.fail("the server was asked"))
+    with pytest.raises(Refusal, match="no space left"):
+        backups.make(config)
+
+
+def test_only_a_master_that_has_caught_up_makes_backups(
+    config: Config, store_file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    standing, methods = {"serves": True}, []
+
+    def call(_config: Config, method: str, *_request: object) -> dict:
+        methods.append(method)
+        return {"file": shutil.copy(store_file, config.paths.run / "snapshot-1")}
+
+    monkeypatch.undo()
+    monkeypatch.setattr(snapshots, "group", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing})
+    monkeypatch.setattr(snapshots, "call", call)
+    good = backups.make(config)
+    assert methods == ["GET", "POST"]
+    standing["serves"] = False
+    with pytest.raises(Refusal, match="has no leader"):
+        backups.make(config)
+    assert list(config.paths.backups.iterdir()) == [Path(good.path)]
+    assert snapshots.save(config, tmp_path / "saved")["noLeader"]
+
+
+def test_the_kernel_kills_a_scheduled_backup_first(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    script = "for _ in $(seq 600); do grep -x 1000 /proc/$$/oom_score_adj && break; sleep 0.1; done"
+    monkeypatch.setattr(backup_timer, "command", lambda: ["sh", "-c", script])
+    assert backup_timer.BackupTimer(config, print)._save() == (0, "1000")
 
 
 def test_backups_can_be_switched_off(config: Config) -> None:

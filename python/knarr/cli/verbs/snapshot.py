@@ -38,7 +38,10 @@ def save(data_dir: str | None, file: Path | None) -> None:
         made = backups.make(config)
         what = f"{made.path}: {made.size} bytes"
     else:
-        what = f"{file}: {snapshots.save(config, file)['bytes']} bytes of data"
+        about = snapshots.save(config, file)
+        what = f"{file}: {about['bytes']} bytes of data"
+        if about.get(snapshots.NO_LEADER):
+            lifecycle.say_on_stderr("warning: this master has no leader, so the snapshot may lack recent writes")
     click.echo(f"{what}, with the cluster's private keys{', encrypted' if config.snapshot_recipients else ''}")
 
 
