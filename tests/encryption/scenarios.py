@@ -135,6 +135,9 @@ def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Grou
     master = master_in(tmp_path / "etcd")
     knarr(master, "up", "--detach", "--port", str(master.port), *server.flags)
     eventually(lambda: master.status()["cluster"]["standing"]["level"] == 5)
+    knarr(master, "keys", "rotate", "--pause")
+    assert "finish `knarr keys rotate` first" in knarr(master, "secrets", "enable", code=1).err
+    knarr(master, "keys", "rotate")
     (backup := master.data_dir / "backups" / "older.tar").parent.mkdir(exist_ok=True)
     backup.touch()
     assert f"in plain form: {backup} on node-1" in knarr(master, "secrets", "enable", code=1).err
@@ -143,6 +146,8 @@ def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Grou
     assert "etcd-server/m0/member/snap/db" in holders(tmp_path, STORED)
     assert server.ctl("defrag").code == 0
     assert {Path(each).suffix for each in holders(server.folder, STORED)} == {".wal"}  # as the manual says
+
+    knarr(master, "keys", "retire", "--grace", "0s")
 
     inward = ("--from", server.url, "--to", master.data_dir)
     outward = ("--from", master.data_dir, "--to", server.url, *server.files, "--store-prefix", "/again")

@@ -11,6 +11,9 @@ import pytest
 from clusters import ROOT, eventually, free_port, run
 from knarr import _core
 from knarr.apiserver.encryption import manager
+from knarr.cluster import snapshots
+from knarr.cluster.paths import Paths
+from knarr.cluster.prepare import alone
 from knarr.errors import Conflict, OpenError
 
 from .files import holders
@@ -104,6 +107,58 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
     for each in group:
         assert [key.id for key in each.file.load()] == [new, old]
         assert holders(each.directory, encrypted_with(old)) == []  # so the new key is not there for the old one either
+
+
+def test_enabling_finds_what_backups_leave_and_waits_for_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    paths, attempts, locked = Paths(tmp_path), [], manager._locked_if_free
+    monkeypatch.setattr(manager, "_locked_if_free", lambda path: attempts.append(path) or locked(path))
+    draft, scratch = snapshots.draft_of(paths.backups / "killed.tar"), paths.snapshot_scratch
+    draft.parent.mkdir()
+    scratch.mkdir(parents=True)
+    member = Member(tmp_path).start()
+    try:
+        fill(member)
+        with alone(scratch):
+            assert member.manager.enable()
+            eventually(lambda: len(attempts) > 1, step=0.01)
+            assert not member.manager.status()["finished"]
+            for path in (draft, scratch / "data"):
+                path.write_bytes(PLAIN)
+        assert member.finished()["masters"][0]["plainCopies"] == [str(draft)]
+        assert holders(tmp_path, PLAIN) == ["backups/.killed.tar.part"]
+    finally:
+        member.stop()
+
+
+def test_enabling_is_rejected_while_masters_may_have_different_keys(tmp_path: Path) -> None:
+    member = Member(tmp_path).open()
+    try:
+        fill(member)
+        member.manager.shared_keys_may_differ = lambda: True
+        with pytest.raises(Conflict, match="keys are being replaced"):
+            member.manager.enable()
+        assert not member.manager.status()["enabled"] and not member.file.path.exists()
+    finally:
+        member.stop()
+
+
+def test_a_running_master_writes_a_lost_key_again_when_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager, "_IDLE_SECONDS", 0.05)
+    member = Member(tmp_path).start()
+    try:
+        fill(member)
+        assert member.manager.enable()
+        member.finished()
+        member.file.path.unlink()
+        eventually(lambda: "is missing" in member.manager.status()["masters"][0]["problem"], step=0.01)
+        (member.pki / "encryption-key.id").unlink()
+        eventually(lambda: not member.manager.status()["masters"][0]["problem"], step=0.01)
+    finally:
+        member.stop()
+    try:
+        assert member.open().secrets() == SECRETS
+    finally:
+        member.stop()
 
 
 def test_the_store_itself_reveals_a_missing_key(tmp_path: Path) -> None:

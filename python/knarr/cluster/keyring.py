@@ -66,6 +66,8 @@ def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rota
     """A new rotation of a master's present keys. Raises Refusal."""
     old_key, secrets = read_key(pki / "ca.key"), {}
     bundle = (pki / "ca.crt").read_text()
+    if before is not None:  # this master may not have followed its last stage yet
+        bundle = without_retired(bundle, before)
     state = Rotation(
         serial=_serial_after(before),
         stage=TRUSTED,

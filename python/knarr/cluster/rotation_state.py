@@ -87,3 +87,9 @@ def own_document(pki: Path) -> str:
 def own(pki: Path) -> Rotation | None:
     document = own_document(pki)
     return parsed(document) if document else None
+
+
+def is_switching(pki: Path) -> bool:
+    """Whether other masters may have other private keys than this one, which can be one stage behind them."""
+    state = own(pki)
+    return state is not None and state.stage in (TRUSTED, SIGNING)

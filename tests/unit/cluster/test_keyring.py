@@ -137,6 +137,26 @@ def test_a_snapshot_from_any_stage_can_finish_the_rotation(first: Config, tmp_pa
         assert accepted(restored, first) == (set() if name == "trusted" else EVERYTHING)
 
 
+def test_a_master_that_lags_does_not_bring_a_retired_ca_back(first: Config, tmp_path: Path) -> None:
+    second, removed = master(tmp_path / "second", first), master(tmp_path / "removed", first)
+    for _ in rotation_state.STAGES[:-1]:
+        follow(second, advance(first))
+    following = keyring.first_stage(second.paths.pki, ("service-account",), rotation_state.parsed(advance(first)))
+    follow(first, keyring.signed(second.paths.pki, following))
+    assert accepted(first, removed) == set()
+
+
+def test_masters_have_different_keys_only_while_both_know_it(first: Config, tmp_path: Path) -> None:
+    both, differed = (first, second := master(tmp_path / "second", first)), []
+    for name in rotation_state.STAGES:
+        document = advance(first)
+        if len({(each.paths.pki / "ca.key").read_bytes() for each in both}) > 1:
+            assert all(rotation_state.is_switching(each.paths.pki) for each in both)
+            differed.append(name)
+        follow(second, document)
+    assert differed == ["signing"] and not rotation_state.is_switching(first.paths.pki)
+
+
 def test_the_chain_leads_back_through_four_rotations(first: Config) -> None:
     earlier = []
     for _ in range(keyring.CHAIN_MAX + 1):

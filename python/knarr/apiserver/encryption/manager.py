@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import fcntl
 import logging
 import os
 import shutil
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -19,6 +20,7 @@ from knarr.apiserver.http import Object
 from knarr.client.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.client.kube_file import KubeFileError
 from knarr.errors import Conflict, OpenError
+from knarr.kits.paths import make_directory
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
@@ -36,8 +38,9 @@ _MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
 # All masters have these files, so they can carry the first key.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
 # What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
-_TEMPORARY_COPIES: Final = ("run/snapshot-*", "run/copied*", "run/restored*")
-_KEPT_COPIES: Final = ("store.old", "backups/*.tar")
+_BACKUP_SCRATCH: Final = "run/snapshots"  # whoever makes a backup holds its lock
+_TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
+_KEPT_COPIES: Final = ("store.old", "backups/*.tar", "backups/.*.tar.part")
 
 
 @contextmanager
@@ -51,14 +54,33 @@ def key_errors() -> Iterator[None]:
         raise OpenError(f"the encryption of Secrets cannot be set up: {error}", "see docs/encryption.md") from None
 
 
+@contextmanager
+def _locked_if_free(directory: Path) -> Iterator[bool]:
+    """Yields whether it has the directory's lock."""
+    make_directory(directory, 0o700)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            is_free = True
+        except BlockingIOError:
+            is_free = False
+        yield is_free
+    finally:
+        os.close(descriptor)
+
+
 class EncryptionManager:
-    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails."""
+    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails.
+
+    shared_keys_may_differ: whether a rotation of the CA or the token key may have reached only some masters."""
 
     def __init__(self, store: _core.Store, file: KeyFile, options: Options) -> None:
         self._store, self._core, self._file = store, _core.Encryption(store), file
         self._pki, self._data_dir = Path(options.pki_dir), Path(options.store_dir).parent
         self._name: str = (options.etcd or options.member or {}).get("name", "")
         self._on_etcd = options.etcd is not None
+        self.shared_keys_may_differ: Callable[[], bool] = bool
         self._local: Local | None = None
         self._file_lock = threading.Lock()
         self._stopped = threading.Event()
@@ -122,6 +144,9 @@ class EncryptionManager:
             return False
         if self._store.standing()["level"] < LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
+        # A master with other keys could neither get the first key, nor read the Secret that has the others.
+        if self.shared_keys_may_differ():
+            raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin(state, self._first_key(), self._shared_keys(), Change(was_plain=True))
 
     def rotate(self) -> bool:
@@ -260,15 +285,20 @@ class EncryptionManager:
     def _purge(self, state: State, report: Report) -> Report:
         if self._stopped.wait(_GRACE_SECONDS):
             return report
-        self._store.purge(state.revision("rewritten"))
-        if state.change.was_plain and not report.clean_since:
+        if not state.change.was_plain or report.clean_since:
+            self._store.purge(state.revision("rewritten"))
+            return replace(report, purged=state.keyring)
+        # A backup that is being made may have plain values, and would look newer than the purge.
+        with _locked_if_free(self._data_dir / _BACKUP_SCRATCH) as is_free:
+            if not is_free:
+                return report
+            self._store.purge(state.revision("rewritten"))
             for path in self._find(_TEMPORARY_COPIES):
                 if path.is_dir():
                     shutil.rmtree(path)
                 else:
                     path.unlink(missing_ok=True)
-            report = replace(report, clean_since=time.time())
-        return replace(report, purged=state.keyring)
+            return replace(report, purged=state.keyring, clean_since=time.time())
 
     def _plain_copies(self, before: float) -> list[str]:
         return [str(path) for path in self._find(_KEPT_COPIES) if path.stat().st_mtime < before] if before else []

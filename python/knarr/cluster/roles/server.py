@@ -20,6 +20,7 @@ from knarr.cluster import (
     master_node,
     notify,
     raft_ca,
+    rotation_state,
     security,
     stores,
 )
@@ -81,6 +82,8 @@ def run(config: Config) -> None:
     except OpenError as error:
         raise Refusal(str(error), error.hint) from None
     server.host_metrics = lambda: master_metrics(config)
+    if server.encryption is not None:
+        server.encryption.shared_keys_may_differ = lambda: rotation_state.is_switching(paths.pki)
     if config.store:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerFollower(config, server, options)
