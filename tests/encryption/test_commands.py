@@ -64,8 +64,9 @@ def test_an_old_cluster_is_encrypted_as_documented(tmp_path: Path) -> None:
     done = master.up()
     assert done.code == 1 and f"encrypted with key {key}, which is not in {file}" in done.err
     file.unlink()
-    done = run(KNARR, "server", *here)
-    assert done.code == 1 and f"encrypted with key {key}, but {file} is missing" in done.err
+    for command in (("server",), ("recover", "--force-new-cluster")):
+        done = run(KNARR, *command, *here)
+        assert done.code == 1 and f"encrypted with key {key}, but {file} is missing" in done.err
     assert digests(master.data_dir / "store") == before and not file.exists()
 
     restored = master_in(tmp_path / "restored")

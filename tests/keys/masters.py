@@ -7,6 +7,7 @@ import base64
 import itertools
 import json
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -184,6 +185,33 @@ def test_a_removed_master_loses_its_access(hosts: list[Cluster], tmp_path: Path)
     leaving = Caller.of(second, "admin")
     succeeds(second, "leave")
     assert leaving.code(first) == 401
+
+
+def test_a_node_returns_to_a_snapshot_from_before_a_rotation(tmp_path: Path) -> None:
+    port, snapshot = free_port("127.0.0.1"), str(tmp_path / "snapshot")
+    master = Cluster(tmp_path / "m1", "127.77.5.1", port, "hollow", node="m1")
+    node = Cluster(tmp_path / "n2", "127.77.5.2", port + 3, "hollow", node="n2")
+    try:
+        assert master.up().code == 0
+        join(master, node)
+        succeeds(master, "snapshot", "save", snapshot)
+        succeeds(master, "keys", "rotate")
+        succeeds(master, *RETIRE)
+        assert master.down("--purge").code == 0
+        own = ("--node-name", "m1", "--node-ip", master.address, "--port", str(port), "--runtime", "hollow")
+        succeeds(master, "snapshot", "restore", snapshot, *own)
+        start(master)
+        (kept := node.data_dir / "kept").touch()
+        command = succeeds(master, "token", "create", "--print-join-command").out.split()[1:]
+        assert "see docs/keys.md" in knarr(node, *command).err
+        shutil.copy(master.data_dir / "pki/ca.crt", node.data_dir / "pki")
+        join(master, node)
+        succeeds(master, "keys", "rotate")
+        succeeds(master, *RETIRE)
+        assert kept.exists() and master.http("GET", "/api/v1/nodes/n2/proxy/pods")[0] == 200
+    finally:
+        for host in (master, node):
+            host.down("--purge")
 
 
 def test_a_snapshot_from_a_rotation_finishes_it(hosts: list[Cluster], tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import lifecycle
 from knarr.cluster.config import Config
 from knarr.cluster.health import call, failing_as, with_master
+from knarr.cluster.key_file import check_key_file
 from knarr.cluster.masters import remember
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.registration import CONTROL_PLANE
@@ -160,6 +161,7 @@ def recover(config: Config, say: Say) -> None:
         raise Refusal("this host is a node, and has no copy of the data", "run it on one of the remaining masters")
     if config.store:
         raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
+    check_key_file(config)  # the running server may have the last copy of the key
     lifecycle.end_servers(config, say)
     config.paths.invitation.unlink(missing_ok=True)
     try:

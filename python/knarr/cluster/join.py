@@ -166,10 +166,10 @@ def join_again(config: Config, url: str, token: str, ca_hash: str, say: Say) -> 
 
 
 def of_another_cluster(directory: str) -> Refusal:
-    return Refusal(
-        f"{directory} belongs to another cluster",
-        "delete that cluster with `knarr reset`, or name another directory with --data-dir",
-    )
+    hint = "delete that cluster with `knarr reset`, or name another directory with --data-dir"
+    if rotation_state.own(load(directory).paths.pki) is not None:  # a reset would delete the volumes
+        hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Otherwise {hint}"
+    return Refusal(f"{directory} belongs to another cluster", hint)
 
 
 def authority_with(bundle: str, ca_hash: str) -> str:
