@@ -31,14 +31,15 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     let (mut value, mut warnings) = (object.value, object.warnings);
     entry.compiled.default(&mut value);
     machinery.received_object(entry, &value);
-    if meta::text(&value, "resourceVersion").parse::<u64>().is_ok_and(|revision| revision != 0) {
-        return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
-    }
+    let revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
     meta::wipe_system_fields(&mut value);
     meta::ensure_namespace(entry, &request.namespace, &mut value)?;
     warnings.extend(meta::dedup_owners(&mut value));
     let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
-    let value = machinery.owned(entry, None, value, &manager).await;
+    let mut value = machinery.owned(entry, None, value, &manager).await;
+    if revision != 0 {
+        meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
+    }
     let created = store_new(machinery, request, value, options.dry_run, &mut warnings).await?;
     answer::written(machinery, request, created, warnings).await
 }
@@ -73,6 +74,10 @@ pub(crate) async fn store_new(
         check_definition(machinery, request, &new, &mut reads)?;
         let claims = complete(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
         let counted = machinery.count(request, Operation::Create, (Some(&new), None), &mut reads)?;
+        // In Kubernetes it is the store that rejects this, so admission and validation come first.
+        if !meta::text(&value, "resourceVersion").is_empty() {
+            return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
+        }
         if let Some(custom) = &entry.compiled.custom {
             custom.default_status(&mut new);
         }
