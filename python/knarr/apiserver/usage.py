@@ -1,8 +1,13 @@
 """Resource usage of nodes and pods, read from `/metrics/resource` of each node's agent (port 10250).
 
-Nodes are only read when a client requests metrics. CPU usage is the difference between two samples: the previous one if
-it is recent enough, otherwise a second sample is taken one second later. Hollow nodes are not read. Their pods use what
-the annotations `knarr.dev/cpu` and `knarr.dev/memory` say, by default 1m and 8Mi per container.
+Nodes are only read when a client requests their metrics, and not again while those are fresh. A request waits for a few
+nodes. Many are read in the background, and requests get their previous metrics meanwhile.
+
+CPU usage is the difference between two samples: the previous one if it is recent enough, otherwise a second sample is
+taken one second later.
+
+Hollow nodes are not read. Their pods use what the annotations `knarr.dev/cpu` and `knarr.dev/memory` say, by default 1m
+and 8Mi per container.
 """
 
 from __future__ import annotations
@@ -14,6 +19,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -30,6 +36,9 @@ _RECENT: Final = 60.0  # the CPU average may cover this many seconds
 _APART: Final = 1.0  # seconds between two samples if there is no earlier one to compare with
 _TIMEOUT: Final = 5.0  # seconds
 _AT_ONCE: Final = 32  # nodes
+_BATCH: Final = 512  # nodes whose first and second samples are taken together
+_READS_PER_SECOND: Final = 100  # with more nodes than this allows, metrics stay fresh for longer
+_WAIT: Final = 15.0  # seconds that a request waits for nodes without metrics
 _PORT: Final = 10250
 _NODE: Final = ("", "", "")
 _SAMPLE: Final = re.compile(
@@ -92,6 +101,10 @@ def between(before: Sample, after: Sample) -> Figures:
     return Figures(after.at - before.at, used)
 
 
+def _in_background(work: Callable[[], None]) -> None:
+    threading.Thread(target=work, name="node-metrics", daemon=True).start()
+
+
 class Usage:
     """The latest usage of all nodes. fetch: returns a node's text; raises OSError."""
 
@@ -99,34 +112,65 @@ class Usage:
         self._fetch = fetch
         self._sleep = sleep
         self._samples: dict[str, tuple[Sample | None, Sample]] = {}
-        self._lock = threading.Lock()
+        self._reading: set[str] = set()
+        self._silent: set[str] = set()
+        self._changed = threading.Condition()
+        self._fresh, self._recent = _FRESH, _RECENT
 
     def of(self, nodes: Iterable[Object]) -> dict[str, Figures]:
-        """By node name. Nodes that do not respond are omitted."""
-        with self._lock:  # concurrent requests share one sample
-            wanted = {node["metadata"]["name"]: node for node in nodes}
-            self._ask([node for name, node in wanted.items() if not self._good(name, _FRESH)])
-            alone = [node for name, node in wanted.items() if name in self._samples and not self._samples[name][0]]
-            if alone:
-                self._sleep(_APART)
-                self._ask(alone)
-            pairs = {name: self._samples[name] for name in wanted if self._good(name, _RECENT)}
-            return {name: between(before, after) for name, (before, after) in pairs.items() if before is not None}
+        """By node name. Nodes that do not respond, or that have not been read in time, are omitted."""
+        wanted = {node["metadata"]["name"]: node for node in nodes}
+        with self._changed:
+            self._fresh = max(_FRESH, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
+            self._recent = max(_RECENT, 3 * self._fresh)
+            idle = wanted.keys() - self._reading  # concurrent requests share one sample
+            stale = {name: wanted[name] for name in idle if not self._good(name, self._fresh)}
+            self._reading.update(stale)
+        if len(stale) > _AT_ONCE:
+            _in_background(partial(self._refresh, stale))
+        elif stale:
+            self._refresh(stale)
+        with self._changed:
+            missing = {name for name in wanted.keys() - self._silent if not self._good(name, self._recent)}
+            self._changed.wait_for(lambda: missing.isdisjoint(self._reading), _WAIT)
+            pairs = {name: self._samples[name] for name in wanted if self._good(name, self._recent)}
+        return {name: between(before, after) for name, (before, after) in pairs.items() if before is not None}
 
     def _good(self, name: str, seconds: float) -> bool:
         before, after = self._samples.get(name, (None, None))
         return before is not None and after is not None and time.monotonic() - after.at < seconds
 
-    def _ask(self, nodes: list[Object]) -> None:
-        if not nodes:
-            return
+    def _refresh(self, nodes: dict[str, Object]) -> None:
+        names = list(nodes)
+        try:
+            while batch := names[:_BATCH]:
+                if alone := self._ask({name: nodes[name] for name in batch}):
+                    self._sleep(_APART)
+                    self._ask(alone)
+                del names[:_BATCH]
+                self._release(batch)
+        finally:
+            self._release(names)
+
+    def _release(self, names: list[str]) -> None:
+        with self._changed:
+            self._reading.difference_update(names)
+            oldest = time.monotonic() - self._recent
+            self._samples = {name: pair for name, pair in self._samples.items() if pair[1].at > oldest}
+            self._changed.notify_all()
+
+    def _ask(self, nodes: dict[str, Object]) -> dict[str, Object]:
+        """Take a sample of each node. Returns those that have no earlier one."""
         with ThreadPoolExecutor(min(_AT_ONCE, len(nodes))) as threads:
-            for node, sample in zip(nodes, threads.map(self._sample, nodes), strict=True):
-                name = node["metadata"]["name"]
+            samples = dict(zip(nodes, threads.map(self._sample, nodes.values()), strict=True))
+        with self._changed:
+            for name, sample in samples.items():
                 _, last = self._samples.pop(name, (None, None))
+                (self._silent.add if sample is None else self._silent.discard)(name)
                 if sample is not None:
-                    recent = last if last is not None and sample.at - last.at < _RECENT else None
+                    recent = last if last is not None and sample.at - last.at < self._recent else None
                     self._samples[name] = (recent, sample)
+            return {name: node for name, node in nodes.items() if name in self._samples and not self._samples[name][0]}
 
     def _sample(self, node: Object) -> Sample | None:
         try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -84,3 +85,28 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
 )
 def test_pods_on_hollow_nodes_use_what_they_say(annotations: dict[str, str], expected: Use) -> None:
     assert hollow({"metadata": {"annotations": annotations}}) == expected
+
+
+def test_many_nodes_are_read_in_the_background_and_not_for_every_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    now, reads, threads = 1000.0, [], []
+
+    def fetch(node: dict[str, Any]) -> str:
+        reads.append(node["metadata"]["name"])
+        return TEXT.format(cpu=len(reads), node=len(reads), ms=len(reads))
+
+    def request() -> int:
+        return len(figures.of(nodes))
+
+    monkeypatch.setattr(usage, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(usage, "_READS_PER_SECOND", 2)
+    monkeypatch.setattr(usage, "_WAIT", 0.0)
+    monkeypatch.setattr(usage, "_in_background", threads.append)
+    figures, nodes = Usage(fetch, lambda _: None), [{"metadata": {"name": f"n{n}"}} for n in range(40)]
+    assert (request(), request(), len(reads)) == (0, 0, 0)
+    threads.pop()()
+    now += 19
+    assert (request(), len(reads), threads) == (40, 80, [])
+    now += 2
+    assert (request(), request(), len(reads)) == (40, 40, 80), "the last figures are served meanwhile"
+    threads.pop()()
+    assert (request(), len(reads), threads) == (40, 120, [])

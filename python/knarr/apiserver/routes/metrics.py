@@ -22,6 +22,7 @@ VERSION: Final = f"{GROUP}/v1beta1"
 _BASE: Final = f"/apis/{VERSION}"
 _SELECT: Final = ("labelSelector", "fieldSelector")
 _RESOURCES: Final = ("cpu", "memory")
+_NODES_READ_SINGLY_MAX: Final = 1000
 _WINDOW: Final = 0.0  # metrics of hollow nodes are averages over this many seconds
 
 
@@ -75,13 +76,7 @@ def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
 
 def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
     listed = [each for each in listed if _runs(each)]
-    named = {each["spec"]["nodeName"] for each in listed}
-    query = {"fieldSelector": f"metadata.name={next(iter(named))}"} if len(named) == 1 else {}
-    where = {
-        each["metadata"]["name"]: each
-        for each in (server.local.request("list", "", "v1", "nodes", query=query)["items"] if named else ())
-        if each["metadata"]["name"] in named
-    }
+    where = {each["metadata"]["name"]: each for each in _named(server, {each["spec"]["nodeName"] for each in listed})}
     used = server.usage.of(each for each in where.values() if not is_hollow(each))
     for each in listed:
         on = where.get(each["spec"]["nodeName"])
@@ -92,6 +87,14 @@ def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
             yield _shown(each, _WINDOW) | {"containers": containers}
         elif found := _containers(each, used):
             yield _shown(each, used[on["metadata"]["name"]].seconds) | {"containers": found}
+
+
+def _named(server: ApiServer, names: set[str]) -> list[Object]:
+    """The Nodes with these names. The pods of one workload are on a small part of a large cluster."""
+    few = len(names) <= _NODES_READ_SINGLY_MAX
+    queries = [{"fieldSelector": f"metadata.name={name}"} for name in names] if few else [{}]
+    pages = (server.local.request("list", "", "v1", "nodes", query=query) for query in queries)
+    return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
 def _containers(pod: Object, used: Mapping[str, Figures]) -> list[Object]:
