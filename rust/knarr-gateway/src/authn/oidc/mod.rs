@@ -79,13 +79,15 @@ struct Provider {
     logged: AtomicI64,
 }
 
+/// By the token's hash: its user, and the last second in which that may be used.
+type Cache = HashMap<[u8; 32], (Arc<User>, i64)>;
+
 #[derive(Default)]
 struct Settings {
     providers: Vec<Provider>,
     algorithms: Vec<String>,
     anonymous: Option<Anonymous>,
-    /// By the token's hash: its user, and the last second in which that may be used.
-    cache: RwLock<HashMap<[u8; 32], (Arc<User>, i64)>>,
+    cache: RwLock<Cache>,
 }
 
 /// The providers whose tokens a server accepts. There are none until [`Login::configure`].
