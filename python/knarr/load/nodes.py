@@ -37,6 +37,23 @@ _KINDS: Final = (
 """Watches in addition to the one for a node's pods. Only those for single ConfigMaps are missing: a kubelet opens one
 for each ConfigMap that a pod names."""
 
+AGENT_WATCHES: Final = (
+    "/api/v1/services?changedFields=spec.clusterIP,spec.ports",
+    "/api/v1/services",
+    "/apis/discovery.k8s.io/v1/endpointslices",
+    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes",
+    f"/api/v1/nodes?{_OWN}",
+    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses",
+    "/api/v1/namespaces",
+    "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system",
+    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images",
+    "/apis/networking.k8s.io/v1/networkpolicies",
+)
+"""The same for knarr's agent, while the cluster has no NetworkPolicy and its pods name no ConfigMap or Secret."""
+
+_AGENT: Final = {"status": {"nodeInfo": {"containerRuntimeVersion": "hollow:agent"}}}
+"""Unlike one with `hollow://`, such a Node gets a pod range. It has no address, so real nodes get no route to it."""
+
 _PLATFORM: Final = {
     f"{domain}kubernetes.io/{key}": value
     for domain in ("", "beta.")
@@ -48,7 +65,8 @@ _PLATFORM: Final = {
 class HollowNodes:
     """client: provides the server and user. prefix: of the nodes' names. pod_start: seconds from a pod's binding until
     it is Ready. renewal: seconds between two renewals of a Lease. watches: per node, including the one for its pods.
-    connections: for all nodes, which share them if there are more nodes. labels: for Nodes and Leases."""
+    connections: for all nodes, which share them if there are more nodes. labels: for Nodes and Leases.
+    agent: they have the watches of knarr's agent instead, and pod ranges."""
 
     def __init__(
         self,
@@ -60,7 +78,9 @@ class HollowNodes:
         watches: int = 1,
         connections: int = 8,
         labels: Mapping[str, str] | None = None,
+        agent: bool = False,
     ) -> None:
+        self._agent = agent
         self.prefix = prefix
         self.count = 0
         self._client = client
@@ -71,7 +91,10 @@ class HollowNodes:
         self._core: _core.HollowNodes | None = None
 
     async def start(self) -> None:
-        paths = [path async for path in self._paths()] if self._watches > 1 else []
+        if self._agent:
+            paths = [path.format(name=f"{self.prefix}$N") for path in AGENT_WATCHES]
+        else:
+            paths = [path async for path in self._paths()] if self._watches > 1 else []
         self._core = _core.HollowNodes(
             self._client.transport,
             name=f"{self.prefix}$N",
@@ -117,7 +140,7 @@ class HollowNodes:
         number. Raises ApiError."""
         first = self.count + 1
         self.count += count
-        made = merged(_plain(f"{self.prefix}$N", self._labels), node or {})
+        made = merged(merged(_plain(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {}), node or {})
         made["status"].setdefault("allocatable", made["status"]["capacity"])
         await self._client.wire.do(self.running.add, json.dumps(made), first, count)
         return [f"{self.prefix}{number}" for number in range(first, first + count)]

@@ -23,6 +23,7 @@ from knarr.client.workloads import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.load.host import Usage, connections
+from knarr.load.masters import with_all_masters
 from knarr.load.nodes import HollowNodes
 from knarr.load.remove import remove
 from knarr.load.report import INTERRUPTED, Result
@@ -40,18 +41,25 @@ _LOOK: Final = 0.1  # seconds
 _TELL: Final = 2.0  # seconds between two progress messages
 
 
-async def run(scenario: Scenario, connection: Connection, say: Say, show: Callable[[Result], None]) -> None:
+async def run(
+    scenario: Scenario, connection: Connection, say: Say, show: Callable[[Result], None], elsewhere: bool = False
+) -> None:
     """show: called with the result, in the form of `-o json`, before the run's objects are removed, also if a step
-    after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end the run early."""
+    after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end the run early.
+    elsewhere: hollow nodes may also use masters on other machines."""
     watches = sum(step.count for step in scenario.every() if isinstance(step, Watch))
     shared = connections(scenario.nodes, scenario.watches, watches)
     async with HttpClient(connection, user_agent="knarr-load") as client:
-        await _Run(scenario, client, shared, say).go(show)
+        masters = await with_all_masters(client, connection, elsewhere) if scenario.nodes else connection
+        if masters is not connection:
+            say(f"the nodes use {len(masters.servers)} masters")
+        async with HttpClient(masters, user_agent="knarr-load") as of_nodes:
+            await _Run(scenario, client, of_nodes, shared, say).go(show)
 
 
 class _Run:
-    def __init__(self, scenario: Scenario, client: HttpClient, shared: int, say: Say) -> None:
-        """shared: the number of connections for all nodes."""
+    def __init__(self, scenario: Scenario, client: HttpClient, of_nodes: HttpClient, shared: int, say: Say) -> None:
+        """of_nodes: the client of the hollow nodes. shared: the number of connections for all nodes."""
         self._scenario = scenario
         self._client = client
         self._say = say
@@ -66,13 +74,14 @@ class _Run:
         self._nodes: HollowNodes | None = None
         if scenario.nodes:
             self._nodes = HollowNodes(
-                client,
+                of_nodes,
                 prefix=f"load-{self._id}-",
                 pod_start=scenario.pod_start,
                 renewal=scenario.renewal,
                 watches=scenario.watches,
                 connections=shared,
                 labels=self._labels,
+                agent=scenario.profile == "agent",
             )
         self._steps = Steps(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
 

@@ -23,6 +23,7 @@ from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
 from knarr.load.reading import read
 from knarr.values import duration_seconds
+from knarr.load.nodes import AGENT_WATCHES
 
 if TYPE_CHECKING:
     from knarr.load.script import Load
@@ -150,7 +151,8 @@ _STEPS: Final[dict[str, type[Single]]] = {
 class Scenario:
     """nodes: the number of hollow nodes; 0: use the cluster's own. pod_start: seconds that a hollow node takes to start
     a pod. renewal: seconds between two renewals of a Lease. watches: per node. node: changes to the default Node.
-    namespace: a name, or the metadata of one. script: the steps of a Python scenario."""
+    profile: whose watches the nodes hold. namespace: a name, or the metadata of one. script: the steps of a Python
+    scenario."""
 
     name: str
     reader: Reader
@@ -160,6 +162,7 @@ class Scenario:
     pod_start: float = 0.5
     renewal: float = 10.0
     watches: int = 18
+    profile: str = "kubelet"
     node: Object = dataclasses.field(default_factory=dict)
     namespace: str | Object = ""
     namespaces: int = 1
@@ -177,7 +180,7 @@ def shipped() -> list[str]:
     return sorted(path.stem for path in SHIPPED.glob("*.yaml"))
 
 
-def find(word: str, given: Mapping[str, float | int]) -> Scenario:
+def find(word: str, given: Mapping[str, float | str]) -> Scenario:
     """word: the name of an included scenario, or a file. given: nodes, rate, duration, count from the command line.
     Raises Refusal, OSError."""
     path = SHIPPED / f"{word}.yaml" if word in shipped() else Path(word)
@@ -188,7 +191,7 @@ def find(word: str, given: Mapping[str, float | int]) -> Scenario:
     return _script(path, word, given) if path.suffix == ".py" else parse(path.read_bytes(), word, given)
 
 
-def parse(text: bytes, name: str, given: Mapping[str, float | int]) -> Scenario:
+def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
     """name: used in messages."""
     try:
         documents = read(text)
@@ -228,15 +231,19 @@ def _at(fields: Mapping[str, Any], key: str) -> Iterator[None]:
         raise
 
 
-def _top(fields: Mapping[str, Any], name: str, given: Mapping[str, float | int]) -> tuple[dict[str, Any], Reader]:
+def _top(fields: Mapping[str, Any], name: str, given: Mapping[str, float | str]) -> tuple[dict[str, Any], Reader]:
     """The scenario's own fields, and a parser for steps that knows its defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
     found = _checked(fields, {*own, *_DEFAULTS, "about"}, name) | _checked(dict(given), given, "the command line")
+    if found.get("profile") == "agent":
+        if "watches" in found:
+            raise Refusal("the profile agent has a fixed number of watches", "omit 'watches' and --watches")
+        found["watches"] = len(AGENT_WATCHES) + 1
     reader = Reader({**_DEFAULTS, **{key: found[key] for key in _DEFAULTS if key in found}})
     return {key: found[key] for key in own & found.keys()}, reader
 
 
-def _script(path: Path, name: str, given: Mapping[str, float | int]) -> Scenario:
+def _script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario:
     """A scenario in Python: its `async def steps(load)`, and variables with the names of the YAML fields."""
     try:
         module = runpy.run_path(str(path))
@@ -383,6 +390,7 @@ _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
     ),
     "node": ("a mapping with changes to the default Node", lambda value: isinstance(value, dict)),
     "watches": ("a whole number, at least 1", _whole(1)),
+    "profile": ("'kubelet' or 'agent'", lambda value: value in ("kubelet", "agent")),
     "renewal": ("a number of seconds, at least 1", lambda value: _above_zero(value) and value >= 1),
     "process": ("a text", _text),
     "after": ("a number of seconds, at least 0", lambda value: value == 0 or _above_zero(value)),

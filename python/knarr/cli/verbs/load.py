@@ -18,6 +18,7 @@ from knarr.cluster.refusal import Refusal
 @click.option("--context", "context_name", metavar="NAME", help="The context of the kubeconfig to use.")
 @click.option("--nodes", type=click.IntRange(0), help="Number of hollow nodes. 0: use the cluster's own nodes.")
 @click.option("--watches", type=click.IntRange(1), help="Number of watches per hollow node. A real node has 18.")
+@click.option("--profile", type=click.Choice(["kubelet", "agent"]), help="Whose watches the hollow nodes hold.")
 @click.option(
     "--rate", type=click.FloatRange(0, min_open=True), help="Requests per second, for steps that do not set it."
 )
@@ -36,7 +37,7 @@ def command(
     output: str,
     html: str | None,
     yes_load_this_server: bool,
-    **given: float | int | None,
+    **given: float | str | None,
 ) -> None:
     """Run a load test against a Kubernetes API server, and check Kubernetes' service levels.
 
@@ -90,5 +91,5 @@ def command(
         else:
             click.echo(report.text(result))
 
-    asyncio.run(run(chosen, connection, say_on_stderr, show))
+    asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))
     context.exit(0 if held else 1)
