@@ -38,6 +38,7 @@ PARTS = {
     "logs": "bench.logs.store:measure",
     "logs-idle": "bench.logs.idle:measure",
     "network": "bench.network:measure",
+    "crowd": "bench.crowd:measure",
     "images": "bench.images:measure",
     "install": "bench.install:measure",
 }

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from knarr.client.events import Event
 from knarr.kits import netns
 from knarr.network import enforcer as enforcement
+from knarr.network import peer_watches
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.dns import ClusterDns
 from knarr.network.enforcer import Enforcer, NetworkError
@@ -99,6 +100,23 @@ def deliver(watch: Watch, *items: Object) -> None:
     watch.informer.synced.set()
 
 
+class PodServer:
+    """Lists the pod that a selector names, while it is `up`. Its watches stay silent."""
+
+    def __init__(self, *pods: Object) -> None:
+        self.pods, self.lists, self.up = pods, list[tuple[str, str]](), asyncio.Event()
+        self.up.set()
+
+    async def request(self, _method: str, path: str, params: dict[str, str], **_options: object) -> bytes:
+        self.lists.append((path, params.get("labelSelector", "")))
+        await self.up.wait()
+        pods = [pod for pod in self.pods if params.get("labelSelector") == f"{SERVICE_NAME}={pod['metadata']['name']}"]
+        return json.dumps({"metadata": {"resourceVersion": "1"}, "items": pods}).encode()
+
+    async def stream(self, *_arguments: object, **_options: object) -> AsyncIterator[bytes]:
+        yield await asyncio.Future()
+
+
 def proxy_beside_a_good_service(nft: Nft, service: Object, endpoints: Object) -> list[Event]:
     events: list[Event] = []
     dns = ClusterDns("cluster.local", Path(), "10.96.0.10", nft)
@@ -165,7 +183,7 @@ def test_any_node_leaves_the_routes_to_the_others(address: str, cidr: str) -> No
 @generated
 @given(policy_rules, addresses, fields(name=names, protocol=protocols, containerPort=numbers))
 def test_any_policy_isolates_its_pods(nft: Nft, rule: Object, address: str, port: Object) -> None:
-    enforcer = Enforcer(Mock(), Mock(), "here", nft, PODS, LocalPods(list, Path()))
+    enforcer = Enforcer(PodServer(), Mock(), "here", nft, PODS, LocalPods(list, Path()))
     deliver(enforcer.namespaces)
     deliver(enforcer.policies, item("bad", spec={"ingress": [rule]}), item("good", spec={"policyTypes": ["Egress"]}))
     for name, own in (("bad", address), ("good", "10.244.0.2")):
@@ -174,6 +192,42 @@ def test_any_policy_isolates_its_pods(nft: Nft, rule: Object, address: str, port
     asyncio.run(enforcer.step())
     for direction in ("ingress", "egress"):
         assert "10.244.0.2 : jump allow_" in nft.run(f"list map ip knarr-policies {direction}")
+
+
+async def test_peers_are_watched_while_a_policy_of_a_local_pod_names_them(
+    nft: Nft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def allowing(name: str) -> Object:
+        return item(name, spec={"ingress": [{"from": [{"podSelector": {"matchLabels": {SERVICE_NAME: name}}}]}]})
+
+    def table() -> str:
+        return nft.run("list table ip knarr-policies")
+
+    server = PodServer(*(item(f"p{n}", status={"podIPs": [{"ip": f"10.244.{n}.2"}]}) for n in (7, 8)))
+    local = [LocalPod(item("own", spec={}), "sandbox", ("10.244.0.2",))]
+    enforcer = Enforcer(server, Mock(), "here", nft, PODS, LocalPods(lambda: local, Path()))
+    deliver(enforcer.namespaces)
+    deliver(enforcer.pods)
+    deliver(enforcer.policies, allowing("p7"))
+    await enforcer.step()
+    assert server.lists == [("/api/v1/namespaces/d/pods", f"{SERVICE_NAME}=p7")]
+    assert "10.244.7.2" in table() and "10.244.8.2" not in table(), "the first rules have their peers"
+
+    monkeypatch.setattr(peer_watches, "LIST_SECONDS_MAX", 0.0)
+    server.up.clear()
+    deliver(enforcer.policies, allowing("p8"))
+    await enforcer.step()
+    assert table().count("set pods_") == 2 and "10.244.8.2" not in table(), "unknown peers are not allowed"
+    server.up.set()
+    while enforcer.peers.unlisted():  # noqa: ASYNC110 - only the informer's task has to run
+        await asyncio.sleep(0)
+    await enforcer.step()
+    assert "10.244.8.2" in table()
+
+    monkeypatch.setattr(peer_watches, "UNUSED_SECONDS_MAX", 0.0)
+    local.clear()
+    await enforcer.step()
+    assert not enforcer.peers.scopes and "10.244.7.2" not in table()
 
 
 def test_a_pod_does_not_start_while_the_policies_are_unknown(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,25 +3,25 @@ Method: single rounds of each part, in an empty network namespace. test_pod_netw
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import subprocess
 from collections.abc import Iterator
-from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from knarr.agent import AgentConfig
 from knarr.kits import netns
-from knarr.network import claim, firewall, routing
+from knarr.network import claim, firewall
 from knarr.network.attachments import attachment_of
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
-from knarr.network.elements import Elements, elements_of
+from knarr.network.elements import Desired, Elements, elements_of
 from knarr.network.host_ports import HostPorts
 from knarr.network.masquerade import MasqueradeTable
-from knarr.network.nft import Nft, PolicyTable, ServiceTable, probe
-from knarr.network.routes import VXLAN_ID, VXLAN_PORT, Peer
+from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, probe
+from knarr.network.routes import VXLAN_ID, VXLAN_PORT
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 PODS, DNS = "10.244.0.0/16", "10.96.0.10"
@@ -64,6 +64,26 @@ def test_a_changed_table_is_restored(nft: Nft, damage: str) -> None:
     assert shell("nft list ruleset") == before
 
 
+def test_a_table_that_gets_only_differences_is_loaded_whole_after_a_flush_or_an_error(nft: Nft) -> None:
+    table, desired = ServiceTable(nft, PODS), Desired()
+
+    def follow(owner: str, part: Elements) -> int:
+        desired.put((owner,), part)
+        return asyncio.run(table.follow(desired))
+
+    whole = follow("web", elements_of(WEB, BACKENDS, {}))
+    assert follow("other", Elements({"addresses": {"10.96.0.6": ""}})) == 1
+    shell("nft flush ruleset")
+    assert follow("other", Elements({"addresses": {"10.96.0.7": ""}})) == whole + 1
+    with pytest.raises(NftError):
+        follow("other", Elements({"addresses": {"10.96.0.7": "", "10.96.0.8 . 1": ""}}))
+    assert follow("other", Elements()) == whole
+    table.cluster_cidr = f"10.9.0.0/16,{PODS}"
+    assert follow("other", Elements()) == whole
+    listed = shell("nft list ruleset")
+    assert "10.9.0.0/16" in listed and "192.0.2.1 . 8080" in listed and "10.96.0.7" not in listed
+
+
 def test_changes_of_other_tables_cause_no_reload(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("knarr.network.nft_monitor.QUEUE_BYTES", 4096)  # so that our own changes overflow it
     table, desired = ServiceTable(nft, PODS), elements_of(WEB, BACKENDS, {})
@@ -100,29 +120,6 @@ def test_a_packet_to_a_service_keeps_its_mark(nft: Nft) -> None:
         client.settimeout(30)
         assert client.connect_ex(("10.96.0.5", 80)) == 0
     assert "packets 0" in shell("nft list table ip vpn")
-
-
-@pytest.mark.parametrize(
-    "damage",
-    [
-        "ip route flush proto 107",
-        "ip link delete knarr-vxlan",
-        "ip link set knarr-vxlan down",
-        "ip link set knarr-vxlan address 02:00:00:00:00:01",
-        "ip neigh flush dev knarr-vxlan nud permanent",
-        "bridge fdb del 0a:6b:c0:00:02:02 dev knarr-vxlan",
-    ],
-)
-def test_a_tunnel_within_one_subnet_is_set_up_and_restored(damage: str) -> None:
-    own, other = (Peer(f"n{n}", IPv4Address(f"192.0.2.{n}"), (IPv4Network(f"10.244.{n}.0/24"),)) for n in (1, 2))
-    here = routing.here(own, always_tunnel=True)
-    show = "ip route; ip -4 neigh; bridge fdb show dev knarr-vxlan; ip -brief link show knarr-vxlan"
-    routing.apply(here, [other])
-    before = shell(show)
-    assert "10.244.2.0/24 via 10.244.2.0 dev knarr-vxlan" in before
-    shell(damage)
-    routing.apply(here, [other])
-    assert shell(show) == before
 
 
 def test_a_pod_cannot_send_packets_into_the_tunnel(nft: Nft) -> None:

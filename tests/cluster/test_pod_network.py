@@ -24,6 +24,7 @@ from .nodes import joined
 
 PORT = 6443
 NODES = ("near", "next", "far")
+ADDED_RANGE = "10.250.0.0/22"
 PAGE = 3 << 20
 """Number of bytes: enough for packets of full size."""
 SCRIPT = r"""
@@ -93,12 +94,17 @@ def network(tmp_path_factory: pytest.TempPathFactory, images: Path) -> Iterator[
         addresses = [address for _, address in made]
         addresses[2] = stack.enter_context(routed(names[2], [names[0], names[1], names[3]]))
         folder = tmp_path_factory.mktemp("network")
-        cluster = HostCluster(folder / "near", addresses[0], PORT, "cri", node=NODES[0], namespace=names[0])
+        flags = ("--cluster-cidr", "10.244.0.0/23")
+        cluster = HostCluster(folder / "near", addresses[0], PORT, "cri", flags, node=NODES[0], namespace=names[0])
         stack.callback(lambda: cluster.down("--purge"))
         done = cluster.up()
         assert done.code == 0, done.err + logs(cluster)
         nodes = {NODES[0]: cluster}
         for name, namespace, address in zip(NODES[1:], names[1:], addresses[1:3], strict=False):
+            if name == "far":  # the configured range is full, so all tests also cover an added one
+                eventually(lambda: "2 of 2 node ranges for pods are taken" in cluster.knarr("status").out)
+                done = cluster.knarr("ranges", "add", ADDED_RANGE)
+                assert done.code == 0, done.err
             nodes[name] = stack.enter_context(joined(cluster, folder / name, name, address, namespace))
         eventually(lambda: len(cluster.json("get", "nodes")["items"]) == 3)
         cluster.ok("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=120s")
@@ -132,6 +138,13 @@ def expose(network: Network, name: str, on: str = "", **spec: Any) -> dict[str, 
     service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": body}
     made: dict[str, Any] = json.loads(network.cluster.ok("create", "-f", "-", "-o", "json", stdin=json.dumps(service)))
     return made["spec"]
+
+
+def test_a_node_gets_a_part_of_the_added_range_once_the_first_is_full(network: Network) -> None:
+    assert network.pods["far"].startswith("10.250.")
+    listed = [line.split() for line in network.cluster.knarr("ranges", "list").out.splitlines()]
+    assert listed == [["RANGE", "NODES", "CAPACITY"], ["10.244.0.0/23", "2", "2"], [ADDED_RANGE, "1", "4"]]
+    assert "node ranges" not in network.cluster.knarr("status").out
 
 
 def test_pods_reach_each_other_by_their_own_addresses(network: Network) -> None:

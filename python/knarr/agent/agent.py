@@ -40,6 +40,7 @@ from .node.teardown import end_sandboxes
 from .node.used_ports import listening
 from .pods.admission import admit
 from .pods.container_start import log_path
+from .pods.env import LINKED_FIELDS, linked_fields
 from .pods.observed import Rejection
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
@@ -108,7 +109,8 @@ class Agent:
         self._unadmitted: dict[str, dict[str, Any]] = {}
         self._node_changed = Latch()
         self._qos: QosGroups | None = None
-        self._services = ObjectSink()
+        self._services = ObjectSink(keep=linked_fields)
+        self._network: Networking | None = None
         self._cidrs: tuple[str, ...] = ()
         self._facts: tuple[float, NodeFacts] | None = None
         self.synced = asyncio.Event()
@@ -200,7 +202,7 @@ class Agent:
         # What the first list lacks is removed from the node, so it must not come from a master that is behind.
         own, sink = f"spec.nodeName={config.node_name}", ObjectSink(self._pod_changed)
         self._pods = Informer(self._watch_client, PODS, sink, field_selector=own, consistent=True)
-        self._service_informer = Informer(self._watch_client, SERVICES, self._services)
+        self._service_informer = Informer(self._watch_client, SERVICES, self._services, changed_fields=LINKED_FIELDS)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -235,7 +237,7 @@ class Agent:
         supervise("runtime-events", self._pleg.run_events, critical=False)  # the lists take over
         self.recorder.node("Normal", "Starting", "Starting kubelet.")
         await self._wait_for("the API server to list the Services", self._service_informer.synced.wait())
-        network = self._create_network()
+        network = self._network = self._create_network()
         if self.config.real:
             self.csi.seen(self.node.node)
             supervise("csi-drivers", self.csi.run_registration, critical=False)
@@ -371,7 +373,11 @@ class Agent:
         config, cidrs = self.config, self.node.pod_ranges()
         if not cidrs or cidrs == self._cidrs:
             return
-        masquerade.load(config.bridge, cidrs, config.cluster_cidr)
+        if self._network is not None:
+            masquerade.load(config.bridge, cidrs, self._network.cluster_cidr)
+        elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
+            # An existing table may know added ranges. The network's task replaces it once it knows them too.
+            masquerade.load(config.bridge, cidrs, config.cluster_cidr)
         mtu = links.mtu(config.node_ip)
         cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
         self._cidrs = cidrs

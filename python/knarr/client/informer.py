@@ -22,8 +22,9 @@ import json
 import logging
 import random
 import time
-from collections.abc import Callable
-from typing import Any, Final, Protocol
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import Any, Final, NamedTuple, Protocol
 
 from knarr.client.errors import ApiError, Expired, TooManyRequests
 from knarr.client.protocol import Client, Object, Resource
@@ -74,7 +75,8 @@ def _is_from_the_future(error: ApiError) -> bool:
 class Informer:
     """Keeps one sink in sync with the server. params: labelSelector, fieldSelector. accept, list_accept: request
     another form (for metadata only, objects and lists have different media types). consistent: the first list must
-    have the newest state too."""
+    have the newest state too. changed_fields: the server may omit modifications that change none of these dotted
+    paths; one that does not know the parameter sends them all."""
 
     def __init__(
         self,
@@ -90,7 +92,9 @@ class Informer:
         page: int = _PAGE,
         seed: int | None = None,
         consistent: bool = False,
+        changed_fields: Sequence[str] = (),
     ) -> None:
+        self._changed_fields = ",".join(changed_fields)
         self._consistent = consistent
         self.resource = resource
         self.synced = asyncio.Event()
@@ -153,6 +157,7 @@ class Informer:
             allowWatchBookmarks="true",
             resourceVersion=self._revision,
             timeoutSeconds=str(seconds),
+            changedFields=self._changed_fields,
         )
         began = time.monotonic()
         self._sink.reset()
@@ -181,23 +186,19 @@ Handler = Callable[[str, Object, Object | None], None]
 changed."""
 
 
-class ObjectSink:
-    """A sink that stores objects by (namespace, name) and calls a handler for each change. Suitable for some hundred
-    objects; use views in the core for more. objects: their dict class. keep: selects the parts to store, by default
-    everything."""
+class _ParsingSink(ABC):
+    """Parses lists and watches into dicts of the class `objects`."""
 
-    def __init__(
-        self,
-        handler: Handler | None = None,
-        objects: type[Object] = dict,
-        keep: Callable[[Object], Object] | None = None,
-    ) -> None:
+    def __init__(self, objects: type[Object] = dict) -> None:
         self._decoder = json.JSONDecoder(object_hook=None if objects is dict else objects)
-        self.objects: dict[tuple[str, str], Object] = {}
-        self._keep = keep
-        self._handler = handler
         self._seen: set[tuple[str, str]] = set()
         self._rest = b""
+
+    @abstractmethod
+    def _put(self, item: Object) -> None: ...
+
+    @abstractmethod
+    def _drop(self, key: tuple[str, str], last: Object) -> None: ...
 
     def begin(self) -> None:
         self._seen = set()
@@ -208,13 +209,10 @@ class ObjectSink:
         for item in answer.get("items") or []:
             item.setdefault("kind", kind)
             item.setdefault("apiVersion", api_version)
+            self._seen.add(_key(item))
             self._put(item)
         meta = answer.get("metadata") or {}
         return str(meta.get("resourceVersion") or ""), str(meta.get("continue") or "")
-
-    def finish(self, resource_version: str) -> None:
-        for key in [key for key in self.objects if key not in self._seen]:
-            self._drop(key, self.objects[key])
 
     def reset(self) -> None:
         self._rest = b""
@@ -236,11 +234,32 @@ class ObjectSink:
                 self._put(item)
         return revision
 
+
+class ObjectSink(_ParsingSink):
+    """A sink that stores objects by (namespace, name) and calls a handler for each change. Suitable for some hundred
+    objects; use views in the core for more. objects: their dict class. keep: selects the parts to store, by default
+    everything."""
+
+    def __init__(
+        self,
+        handler: Handler | None = None,
+        objects: type[Object] = dict,
+        keep: Callable[[Object], Object] | None = None,
+    ) -> None:
+        super().__init__(objects)
+        self.objects: dict[tuple[str, str], Object] = {}
+        self._keep = keep
+        self._handler = handler
+
+    def finish(self, resource_version: str) -> None:
+        for key in [key for key in self.objects if key not in self._seen]:
+            self._drop(key, self.objects[key])
+        self._seen = set()
+
     def _put(self, item: Object) -> None:
         if self._keep is not None:
             item = self._keep(item)
         key = _key(item)
-        self._seen.add(key)
         before = self.objects.get(key)
         if before is not None and before["metadata"].get("uid") != item["metadata"].get("uid"):
             self._drop(key, before)
@@ -255,6 +274,44 @@ class ObjectSink:
         before = self.objects.pop(key, None)
         if before is not None and self._handler is not None:
             self._handler("DELETED", last, before)
+
+
+class Version(NamedTuple):
+    uid: str
+    resource_version: str
+
+
+class VersionSink(_ParsingSink):
+    """A sink that stores only each object's version, for a handler that keeps what it needs. The handler gets the
+    namespace and name, and the object or None if it is gone."""
+
+    def __init__(self, handler: Callable[[tuple[str, str], Object | None], None]) -> None:
+        super().__init__()
+        self.versions: dict[tuple[str, str], Version] = {}
+        self._handler = handler
+
+    def finish(self, resource_version: str) -> None:
+        for key in self.versions.keys() - self._seen:
+            self._drop(key, {})
+        self._seen = set()
+
+    def clear(self) -> None:
+        """Treat all objects as gone."""
+        self.begin()
+        self.finish("")
+
+    def _put(self, item: Object) -> None:
+        key, meta = _key(item), item["metadata"]
+        version, before = Version(meta.get("uid", ""), meta["resourceVersion"]), self.versions.get(key)
+        if before is not None and before.uid != version.uid:
+            self._drop(key, item)
+        if version != before:
+            self.versions[key] = version
+            self._handler(key, item)
+
+    def _drop(self, key: tuple[str, str], last: Object) -> None:
+        if self.versions.pop(key, None) is not None:
+            self._handler(key, None)
 
 
 def _key(item: Object) -> tuple[str, str]:

@@ -433,6 +433,7 @@ def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
     from knarr.cluster import backup_status, encryption, login_status, rotation_state, security_status
     from knarr.cluster.health import REJECTED, failing_tasks, get, node_conditions, probe, why_not_ready
+    from knarr.cluster.pod_ranges import shortage
     from knarr.cluster.renewal import listed
 
     state = read_state(config)
@@ -471,6 +472,7 @@ def status(config: Config) -> dict[str, Any]:
         "security": security_status.compare(config, members.get("members", [])),
         "login": login_status.status(config),
         "backups": backup_status.status(config),
+        "podRangeShortage": shortage(config) if config.master and ready else None,
     }
 
 

@@ -42,7 +42,7 @@ class Flow:
 
 def is_udp(key: str) -> bool:
     """Whether a key of the table's maps is for UDP: `10.96.0.5 . udp . 53 ...` or `udp . 30053 ...`."""
-    return "udp" in key.split(" . ", 2)[:2]
+    return "udp" in key and "udp" in key.split(" . ", 2)[:2]
 
 
 def targets(maps: Mapping[str, Mapping[str, str]]) -> Targets:

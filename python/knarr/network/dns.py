@@ -52,7 +52,7 @@ class DnsTable(Table):
     chain output {{ type nat hook output priority -110; jump queries; }}
 """)
 
-    def changed(self, changes: Difference, wanted: Elements) -> None:
+    def changed(self, changes: Difference, replaced: bool) -> None:
         targets = {(each, PORT): {(self._address, self._port)} for each in (self._address, *self.others)}
         forget_flows(lambda flow: stale(flow, targets))
 

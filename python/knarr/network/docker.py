@@ -17,7 +17,8 @@ COMMENT = "knarr pods"
 
 def rules(cluster_cidr: str) -> list[list[str]]:
     """The iptables rules that allow packets from and to pods."""
-    return [[end, cluster_cidr, "-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"] for end in ("-s", "-d")]
+    accept = ["-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"]
+    return [[end, each, *accept] for each in cluster_cidr.split(",") for end in ("-s", "-d")]
 
 
 def let_through(cluster_cidr: str) -> None:

@@ -25,14 +25,15 @@ same holds for a LoadBalancer if it has an endpoint on this node.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from ipaddress import IPv4Network, collapse_addresses, ip_network
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
-from knarr.network.services import Backends, Endpoint, Key, Service, ServicePort, usable
+from knarr.network.merging import Change, Merged, Owner, compare, merge
+from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable
 
 # nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
 # priority, because VPNs route by the packet mark. The numbers start at one of these values: for cluster addresses, for
@@ -275,25 +276,29 @@ def numbered(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoint, in
     return order
 
 
-def merged(parts: Iterable[Elements]) -> Elements:
-    """The elements of all Services. If two claim the same key, the first in the given order gets it."""
-    whole = Elements()
-    for part in parts:
-        whole.chains |= part.chains
-        for name, entries in part.maps.items():
-            into = whole.maps.setdefault(name, {})
-            for key, value in entries.items():
-                into.setdefault(key, value)
-    return whole
+def merged(parts: Sequence[Elements]) -> Elements:
+    """The elements of all parts, from scratch. If two claim the same key, the first in the given order gets it."""
+    return Elements(merge(part.maps for part in parts), {chain for part in parts for chain in part.chains})
 
 
 @dataclass(slots=True)
 class Difference:
-    """The required changes: elements to delete and to add by map, and chains to create."""
+    """The required changes: elements to delete and to add by map. The chains and maps must exist afterwards."""
 
     delete: list[tuple[str, str]] = field(default_factory=list)
     add: list[tuple[str, str, str]] = field(default_factory=list)
     chains: list[Chain] = field(default_factory=list)
+    maps: Iterable[str] = ()
+
+    @staticmethod
+    def of(changes: Iterable[Change[str]], chains: Iterable[Chain], maps: Iterable[str]) -> Difference:
+        made = Difference(chains=sorted(chains, key=lambda chain: chain.name), maps=maps)
+        for name, key, before, after in changes:
+            if before is not None:
+                made.delete.append((name, key))
+            if after is not None:
+                made.add.append((name, key, after))
+        return made
 
     def __bool__(self) -> bool:
         return bool(self.delete or self.add or self.chains)
@@ -301,14 +306,36 @@ class Difference:
 
 def difference(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wanted: Elements) -> Difference:
     """The difference between the current and the wanted maps. Unused chains are kept, because they cost nothing."""
-    made = Difference(chains=sorted(wanted.chains - chains, key=lambda chain: chain.name))
-    for name in sorted({*current, *wanted.maps}):
-        before, after = current.get(name, {}), wanted.maps.get(name, {})
-        made.delete += [(name, key) for key, value in before.items() if after.get(key, None) != value]
-        made.add += [(name, key, value) for key, value in after.items() if before.get(key, None) != value]
-    return made
+    return Difference.of(compare(current, wanted.maps), wanted.chains - chains, list(wanted.maps))
 
 
-def owners(services: Mapping[Key, Service]) -> list[Key]:
-    """Services in the order in which they may claim an address: sorted by name, so that the result is stable."""
-    return sorted(services)
+class Desired:
+    """The elements of a table by owner, such as a Service. It knows what has changed since the last `take`."""
+
+    def __init__(self) -> None:
+        self._entries: Merged[str] = Merged()
+        self._chains: dict[Owner, tuple[Chain, ...]] = {}
+        self._new_chains: set[Chain] = set()
+        self._new_maps: set[str] = set()
+
+    def put(self, owner: Owner, part: Elements) -> None:
+        self._entries.put(owner, part.maps)
+        self._new_maps.update(part.maps)
+        self._new_chains |= part.chains
+        if part.chains:
+            self._chains[owner] = tuple(part.chains)
+        else:
+            self._chains.pop(owner, None)
+
+    def whole(self) -> Elements:
+        return Elements(self._entries.whole(), {chain for chains in self._chains.values() for chain in chains})
+
+    def take(self) -> Difference | None:
+        """None: the changes are not known, so use `whole`."""
+        changes, chains, maps = self._entries.take(), self._new_chains, self._new_maps
+        self._new_chains, self._new_maps = set(), set()
+        return None if changes is None else Difference.of(changes, chains, maps)
+
+    def forget_changes(self) -> None:
+        """What was taken may not have reached the kernel."""
+        self._entries.forget_changes()

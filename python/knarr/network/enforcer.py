@@ -1,7 +1,7 @@
 """Watches NetworkPolicies, and updates the tables `ip knarr-policies` and `bridge knarr-policies` accordingly.
 
 As long as a cluster has no policy, its nodes watch nothing else for them. From the first one on, each node also watches
-all pods and namespaces, because any of them may be selected.
+the namespaces and its own pods, and the peers that the policies of these pods name (`scopes.py`).
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from typing import Any
+import time
 
 from knarr.client import ApiError, Client, Resource
 from knarr.kits.tasks import Backoff, Latch
@@ -17,16 +17,21 @@ from knarr.network import kernel
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.elements import Elements
 from knarr.network.nft import HINT, Nft, PolicyTable
-from knarr.network.policies import INGRESS, Pod, State, pod_at
+from knarr.network.peer_watches import LIST_SECONDS_MAX, PeerWatches
+from knarr.network.policies import Pod, State, pod_at
 from knarr.network.port_guard import PortGuardTable, port_elements
 from knarr.network.reconcile import reconcile
+from knarr.network.scopes import Scope
+from knarr.network.services import Key, Object
+from knarr.network.values import Warn
 from knarr.network.watches import NAMESPACES, Record, Watch
 
 log = logging.getLogger("knarr.network")
 
 POLICIES = Resource("networking.k8s.io", "v1", "networkpolicies", "NetworkPolicy")
 PODS = Resource("", "v1", "pods", "Pod")
-IDENTITY = ("namespace", "name", "uid", "resourceVersion")
+POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs")
+"""What matters here, and can change."""
 SECURE_SECONDS_MAX = 30.0
 OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
 """How the links of networks that enforce policies themselves begin: Calico, Cilium, Antrea, kube-router, OVN."""
@@ -54,9 +59,22 @@ class Enforcer:
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: set[asyncio.Event] = set()
-        self._client, self._own_network = client, own_network
+        self._client, self._record, self._own_network = client, record, own_network
+        self._has_applied = False
         self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
-        self.pods = Watch(client, PODS, record, changed, state.put_pod, state.remove_pod, known_of)
+        self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
+        own = f"spec.nodeName={node}"
+        self.pods = Watch(
+            client,
+            PODS,
+            record,
+            changed,
+            self._put_pod,
+            self._remove_pod,
+            field_selector=own,
+            changed_fields=POD_FIELDS,
+        )
+        self.peers = PeerWatches(self._watch_peers, changed)
         self.namespaces = Watch(
             client,
             NAMESPACES,
@@ -66,8 +84,42 @@ class Enforcer:
             lambda key: state.remove_namespace(key[1]),
         )
 
+    def set_cluster_cidr(self, cluster_cidr: str) -> None:
+        self._table.cluster_cidr = cluster_cidr
+        self._changed.set()
+
+    def _put_pod(self, pod: Object, warn: Warn) -> bool:
+        meta = pod["metadata"]
+        key, labels = (meta["namespace"], meta["name"]), (meta["uid"], meta.get("labels") or {})
+        relabeled, self._labels[key] = self._labels.get(key) != labels, labels
+        return self._state.put_pod(pod, warn) or relabeled
+
+    def _remove_pod(self, key: Key) -> None:
+        self._labels.pop(key, None)
+        self._state.remove_pod(key)
+
+    def _watch_peers(self, scope: Scope) -> Watch:
+        name = f"{scope.namespace}/{scope.labels}"
+        return Watch(
+            self._client,
+            PODS,
+            self._record,
+            self._changed,
+            lambda item, _warn: self._state.put_peer(name, item),
+            lambda key: self._state.remove_pod((*key, name)),
+            namespace=scope.namespace,
+            label_selector=scope.labels,
+            changed_fields=POD_FIELDS,
+        )
+
     async def run(self) -> None:
         """Watch the API until cancelled."""
+        try:
+            await self._run()
+        finally:
+            self.peers.pause()
+
+    async def _run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.policies.informer.run())
             await self.policies.informer.synced.wait()
@@ -121,8 +173,8 @@ class Enforcer:
         except ApiError as error:
             return f"they cannot be listed: {error}"
         for meta in (item["metadata"] for item in listed["items"]):
-            known = self.policies.sink.objects.get((namespace, meta["name"]))
-            if known is None or int(known["metadata"]["resourceVersion"]) < int(meta["resourceVersion"]):
+            known = self.policies.sink.versions.get((namespace, meta["name"]))
+            if known is None or int(known.resource_version) < int(meta["resourceVersion"]):
                 return f"the node has not received the policy {meta['name']}"
         return ""
 
@@ -135,6 +187,8 @@ class Enforcer:
         for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
             if not watch.informer.synced.is_set():
                 return f"the API server has not listed the {watch.informer.resource.plural}"
+        if self.peers.unlisted():
+            return "the API server has not listed the pods that they name"
         return "the kernel has not accepted the rules; see the conditions of the Node"
 
     async def step(self) -> None:
@@ -145,38 +199,44 @@ class Enforcer:
             await self.pods.informer.synced.wait()
         waiting = list(self._waiting)
         if needed:
-            self._state.set_running(map(self._running, self._local.pods()))
-            rules = self._state.settle()
-            ports = port_elements(self._local.attachments(), rules.maps.get(INGRESS, {}))
-            await asyncio.to_thread(self._apply, rules, ports)
+            await self._enforce()
         else:
+            self._state.settle().forget_changes()
+            self.peers.set_needed(set())
             await asyncio.to_thread(self._remove)
+        self._has_applied = True
         for applied in waiting:
             applied.set()
 
-    def _running(self, local: LocalPod) -> Pod:
-        """Prefers our copy of the Pod, because a change of its labels may have woken us before the agent saw it."""
-        meta = local.pod["metadata"]
-        item = self.pods.sink.objects.get((meta["namespace"], meta["name"]), local.pod)
-        return pod_at(item if item["metadata"]["uid"] == meta["uid"] else local.pod, local.address, here=True)
-
-    def _apply(self, rules: Elements, ports: Elements) -> None:
-        if touched := self._table.apply(rules) + self._ports.apply(ports):
+    async def _enforce(self) -> None:
+        """Rules wait a moment for their peers, so that a new policy does not drop allowed connections at first. The
+        table of the previous process stays until all peers are known."""
+        deadline = time.monotonic() + LIST_SECONDS_MAX
+        while True:
+            self._state.set_running(map(self._running, self._local.pods()))
+            desired = self._state.settle()
+            self.peers.set_needed(self._state.scopes)
+            if not self._has_applied and self.peers.unlisted():
+                if not await self.peers.wait():
+                    await asyncio.sleep(1.0)
+            elif time.monotonic() > deadline or not await self.peers.wait():
+                break
+        ports = port_elements(self._local.attachments(), self._state.isolated)
+        touched = await self._table.follow(desired)
+        if touched := touched + await asyncio.to_thread(self._guard_ports, ports):
             log.info("network policies applied: %d elements changed", touched)
+
+    def _running(self, local: LocalPod) -> Pod:
+        """Prefers our copy of the labels, because their change may have woken us before the agent saw it."""
+        meta, pod = local.pod["metadata"], pod_at(local.pod, local.address, here=True)
+        uid, labels = self._labels.get((meta["namespace"], meta["name"]), ("", {}))
+        return pod._replace(labels=labels) if uid == meta["uid"] else pod
+
+    def _guard_ports(self, ports: Elements) -> int:
+        touched = self._ports.apply(ports)
         kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
+        return touched
 
     def _remove(self) -> None:
         self._table.keep_removed()
         self._ports.keep_removed()
-
-
-def known_of(pod: dict[str, Any]) -> dict[str, Any]:
-    """The fields of a Pod that matter here: a cluster may have many."""
-    meta, spec, status = pod["metadata"], pod.get("spec") or {}, pod.get("status") or {}
-    ports = ("containers", "initContainers")
-    return {
-        "metadata": {key: meta[key] for key in (*IDENTITY, "labels") if key in meta},
-        "spec": {key: spec[key] for key in ("nodeName", "hostNetwork") if key in spec}
-        | {key: [{"ports": each["ports"]} for each in spec.get(key) or () if "ports" in each] for key in ports},
-        "status": {key: status[key] for key in ("phase", "podIPs") if key in status},
-    }

@@ -31,21 +31,24 @@ Matches = Mapping[str, Sequence[str]]
 
 def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
     """bridge: "" if the runtime has a network of its own. The addresses are those of the Services, or ""."""
-    from_pods = f"-s {cluster_cidr} -i {bridge}" if bridge else f"-s {cluster_cidr}"
+    ranges, link = cluster_cidr.split(","), f" -i {bridge}" if bridge else ""
     services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]
     return {
         "INPUT": [
-            f"-s {cluster_cidr} -m conntrack --ctstate RELATED,ESTABLISHED",
-            *(f"{from_pods} -m conntrack --ctorigdst {address} --ctorigdstport {port}" for address, port in services),
+            *(f"-s {pods} -m conntrack --ctstate RELATED,ESTABLISHED" for pods in ranges),
+            *(
+                f"-s {pods}{link} -m conntrack --ctorigdst {address} --ctorigdstport {port}"
+                for pods in ranges
+                for address, port in services
+            ),
         ],
         "FORWARD": [
-            f"-s {cluster_cidr}",
-            f"-d {cluster_cidr}",
+            *(f"{end} {pods}" for pods in ranges for end in ("-s", "-d")),
             f"-m mark --mark {MASQUERADE:#x}/{MASQUERADE:#x}",  # a node port whose endpoint is not in the pod network
             # Only the first packet of such a connection has the mark.
             "-m conntrack --ctstate DNAT -m conntrack --ctstate RELATED,ESTABLISHED",
         ],
-        "OUTPUT": [f"-d {cluster_cidr}"],  # probes and webhooks
+        "OUTPUT": [f"-d {pods}" for pods in ranges],  # probes and webhooks
     }
 
 

@@ -11,16 +11,16 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Sequence
 
-from knarr.network.conntrack import Flow
 from knarr.network.elements import Difference, Elements
-from knarr.network.nft import Nft, Table, forget_flows
+from knarr.network.nft import ClusterTable, Nft, forget_flows
+from knarr.network.pod_ranges import networks
 from knarr.network.routes import TUNNEL
 
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 
 
 def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
-    """The table for the node's ranges, replacing the existing one. cluster_cidr: the range of all pods. Pure.
+    """The table for the node's ranges, replacing the existing one. cluster_cidr: the ranges of all pods. Pure.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
     starts.
@@ -29,7 +29,7 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
     for cidr in cidrs:
         version = ipaddress.ip_network(cidr).version
         family = "ip" if version == 4 else "ip6"
-        whole = cluster_cidr if ipaddress.ip_network(cluster_cidr).version == version else cidr
+        whole = cluster_cidr if version == 4 else cidr
         inside = f"{{ {whole}, {MULTICAST[version]} }}"
         lines.append(f"{family} saddr {cidr} {family} daddr != {inside} masquerade")
     table, tunnel = f"table inet {bridge}", f'oifname "{TUNNEL}"'
@@ -41,7 +41,7 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
             "chain postrouting {",
             "type nat hook postrouting priority srcnat;",
             *lines,
-            f"{tunnel} ip saddr != {cluster_cidr} masquerade",
+            f"{tunnel} ip saddr != {{ {cluster_cidr} }} masquerade",
             "}",
             "chain segments {",
             "type filter hook postrouting priority mangle;",
@@ -52,33 +52,38 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
     )
 
 
-class MasqueradeTable(Table):
+class MasqueradeTable(ClusterTable):
     """Keeps the table of a bridge in the kernel."""
 
     family = "inet"
 
     def __init__(self, nft: Nft, bridge: str, cluster_cidr: str) -> None:
-        super().__init__(nft)
-        self.name, self._cluster_cidr = bridge, cluster_cidr
+        super().__init__(nft, cluster_cidr)
+        self.name = bridge
         self._cidrs: Sequence[str] = ()
 
     def base(self) -> list[str]:
-        return [rules(self.name, self._cidrs, self._cluster_cidr)]
+        return [rules(self.name, self._cidrs, self.cluster_cidr)]
 
-    def changed(self, changes: Difference, wanted: Elements) -> None:
+    def changed(self, changes: Difference, replaced: bool) -> None:
         """A UDP flow that left the pod network while the table was missing would never be masqueraded."""
-        pods = ipaddress.ip_network(self._cluster_cidr)
+        ranges = networks(self.cluster_cidr)
 
-        def leaves(flow: Flow) -> bool:
-            return ipaddress.ip_address(flow.client) in pods and ipaddress.ip_address(flow.answered_by[0]) not in pods
+        def is_pod(address: str) -> bool:
+            return any(ipaddress.ip_address(address) in each for each in ranges)
 
-        forget_flows(lambda flow: flow.stranded and leaves(flow))
+        forget_flows(lambda flow: flow.stranded and is_pod(flow.client) and not is_pod(flow.answered_by[0]))
 
     def configure(self, cidrs: Sequence[str]) -> None:
         """Raises NftError."""
         if cidrs != self._cidrs:
             self._cidrs, self.loaded = cidrs, False
         self.apply(Elements())
+
+
+def exists(bridge: str) -> bool:
+    """Raises NftError."""
+    return f"table inet {bridge}" in run("list tables").splitlines()
 
 
 def load(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> None:
@@ -91,9 +96,9 @@ def remove(bridge: str) -> None:
     run(f"table inet {bridge}\ndelete table inet {bridge}")
 
 
-def run(commands: str) -> None:
+def run(commands: str) -> str:
     nft = Nft()
     try:
-        nft.run(commands)
+        return nft.run(commands)
     finally:
         nft.close()

@@ -1,17 +1,20 @@
-"""Messages of the kernel's netfilter interface. Source: netlink(7), `linux/netfilter/nfnetlink.h`."""
+"""Netlink messages, and requests to the kernel's netfilter. Source: netlink(7), `linux/netfilter/nfnetlink.h`."""
 
 from __future__ import annotations
 
+import errno
 import os
 import socket
 import struct
 from collections.abc import Iterator
+from contextlib import suppress
 
 NETFILTER = 12
 REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
 ERROR, DONE = 2, 3
 TYPE_MASK, NESTED = 0x3FFF, 0x8000
 RECEIVE_BYTES = 1 << 16
+SO_RCVBUFFORCE = 33
 HEADER = struct.Struct("=IHHII")
 FAMILY = struct.Struct("=BBH")
 
@@ -22,7 +25,7 @@ def connect() -> socket.socket:
 
 
 def attribute(kind: int, value: bytes) -> bytes:
-    return struct.pack("=HH", 4 + len(value), kind) + value
+    return struct.pack("=HH", 4 + len(value), kind) + value + bytes(-len(value) % 4)
 
 
 def attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
@@ -42,14 +45,46 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
         at += (length + 3) & ~3
 
 
-def request(kernel: socket.socket, kind: int, flags: int, payload: bytes = b"") -> Iterator[bytes]:
-    """The attributes of each message in the response. Raises OSError."""
-    body = FAMILY.pack(socket.AF_INET, 0, 0) + payload
+def error_number(body: bytes) -> int:
+    """Of a message of the type ERROR; 0 for an acknowledgement."""
+    return -int(struct.unpack_from("=i", body)[0])
+
+
+def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
+    """The type and body of each message in the response. Raises OSError."""
     kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
     while True:
         for received, message in messages(kernel.recv(RECEIVE_BYTES)):
-            if received == ERROR and (number := -int(struct.unpack_from("=i", message)[0])):
+            if received == ERROR and (number := error_number(message)):
                 raise OSError(number, os.strerror(number))
             if received in (ERROR, DONE):
                 return
-            yield message[FAMILY.size :]
+            yield received, message
+
+
+def request(kernel: socket.socket, kind: int, flags: int, payload: bytes = b"") -> Iterator[bytes]:
+    """The attributes of each message in netfilter's response. Raises OSError."""
+    for _, message in exchange(kernel, kind, flags, FAMILY.pack(socket.AF_INET, 0, 0) + payload):
+        yield message[FAMILY.size :]
+
+
+def subscribe(kernel: socket.socket, groups: int, queue_bytes: int) -> None:
+    """Let the socket receive the kernel's announcements."""
+    with suppress(PermissionError):  # in a user namespace, the default size has to do
+        kernel.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, queue_bytes)
+    kernel.bind((0, groups))
+    kernel.setblocking(False)
+
+
+def announcements(kernel: socket.socket) -> list[tuple[int, bytes]] | None:
+    """The messages since the last call; None if some were lost."""
+    received, lost = [], False
+    while True:
+        try:
+            received.append(kernel.recv(RECEIVE_BYTES))
+        except BlockingIOError:
+            return None if lost else [message for data in received for message in messages(data)]
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:
+                raise
+            lost = True

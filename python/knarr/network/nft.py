@@ -7,16 +7,28 @@ libnftables(3).
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
 import ctypes.util
 import logging
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import cache, cached_property, partial
 
 from knarr.network import conntrack, netlink
-from knarr.network.elements import MASQUERADE, NODE_PORT, NUMBER, SERVICE, Chain, Difference, Elements, difference
+from knarr.network.elements import (
+    MASQUERADE,
+    NODE_PORT,
+    NUMBER,
+    SERVICE,
+    Chain,
+    Desired,
+    Difference,
+    Elements,
+    difference,
+)
 from knarr.network.nft_monitor import Monitor
 from knarr.network.policies import NAMED
 from knarr.network.routes import VXLAN_ID, VXLAN_PORT
@@ -31,8 +43,8 @@ LOCK = threading.RLock()
 """libnftables has global state, so only one thread may use it at a time."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
-# unused chains cost little; beyond this number the table is loaded again without them
-SPARE_CHAINS_MAX = 1000
+# unused chains and sets cost little; with this many beyond twice those of the last load, the table is loaded again
+SPARE_NAMES_MAX = 1000
 
 
 class NftError(Exception):
@@ -130,7 +142,9 @@ class Table(ABC):
         self.maps: dict[str, dict[str, str]] = {}
         self.chains: set[Chain] = set()
         self.loaded = False
-        self._applied: Elements | None = None
+        self._declared: set[str] = set()
+        self._names_max = 0
+        self._written = False
 
     @property
     def qualified_name(self) -> str:
@@ -150,31 +164,43 @@ class Table(ABC):
         return ""
 
     def apply(self, wanted: Elements) -> int:
-        """Change the table to `wanted`; returns the number of changed elements. Raises NftError, and then the next call
-        loads the whole table. So does the first call after another program has changed it.
-
-        Passing the same object again only checks for that, so it must not be modified in between.
-        """
+        """Change the table to `wanted`, by comparing all elements; returns the number of changed ones. Raises NftError,
+        and then the next call loads the whole table. So does the first call after another program has changed it."""
         with LOCK:
+            count = self._update(difference(self.maps, self.chains, wanted), lambda: wanted)
+            self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
+            return count
+
+    async def follow(self, desired: Desired) -> int:
+        """The same for a large table, which gets only what has changed. A table uses either method, not both. `desired`
+        must not change meanwhile."""
+        changes = desired.take()
+        try:
+            return await asyncio.to_thread(self._update, changes, desired.whole)
+        except BaseException:
+            desired.forget_changes()
+            raise
+
+    def _update(self, changes: Difference | None, whole: Callable[[], Elements]) -> int:
+        with LOCK:
+            self._written = True
             if self.loaded and not self.nft.monitor.is_intact(self.qualified_name):
                 log.warning("another program changed a table, loading it again: table=%s", self.qualified_name)
                 self.loaded = False
-            if self.loaded and wanted is self._applied:
-                return 0
-            count = self._write(wanted)
-            self._applied = wanted
+            if changes is not None and self.loaded and len(self.chains) + len(self._declared) <= self._names_max:
+                return self._write(replace(changes, chains=[c for c in changes.chains if c not in self.chains]))
+            self.loaded, self.chains, self._declared = False, set(), set()
+            count = self._write(difference({}, set(), whole()))
+            self._names_max = 2 * (len(self.chains) + len(self._declared)) + SPARE_NAMES_MAX
+            if count > ELEMENTS_PER_COMMAND:
+                release_memory()
             return count
 
-    def _write(self, wanted: Elements) -> int:
-        if len(self.chains) > len(wanted.chains) + SPARE_CHAINS_MAX:
-            self.loaded = False
-        if not self.loaded:
-            self.maps, self.chains = {}, set()
-        changes = difference(self.maps, self.chains, wanted)
+    def _write(self, changes: Difference) -> int:
         if self.loaded and not changes:
             return 0
         commands = [] if self.loaded else self.base()
-        for name in wanted.maps.keys() - self.maps.keys():
+        for name in sorted(set(changes.maps) - self._declared):
             if declaration := self.declaration(name):
                 commands.append(f"add set {self.qualified_name} {name} {{ {declaration} }}")
         commands += commands_of(changes, self.qualified_name)
@@ -182,46 +208,72 @@ class Table(ABC):
         with self.nft.monitor.own_transaction(self.qualified_name, replaces):
             self.nft.run("\n".join(commands))
         self.loaded = True
-        self.changed(changes, wanted)
-        self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
-        self.chains |= wanted.chains
+        self.chains.update(changes.chains)
+        self._declared.update(changes.maps)
+        self.changed(changes, replaces)
         return len(changes.delete) + len(changes.add)
 
-    def changed(self, changes: Difference, wanted: Elements) -> None:  # noqa: B027 (optional)
-        """Called after each change, while `maps` still has the elements from before."""
+    def changed(self, changes: Difference, replaced: bool) -> None:  # noqa: B027 (optional)
+        """Called after each change. replaced: the whole table was loaded, and `changes` has all its elements."""
 
     def remove(self) -> None:
         """Delete the table. Does nothing if it does not exist."""
         self.nft.remove(self.qualified_name)
-        self.loaded, self._applied = False, None
+        self.loaded = self._written = False
 
     def keep_removed(self) -> None:
         """Like `remove`, but cheap to repeat. A firewall reload can bring back a saved copy of the table."""
-        if self._applied is not None:
+        if self._written:
             self.remove()
         self.nft.check_if_changed(self.qualified_name, self.remove)
 
 
-class ServiceTable(Table):
-    """The table of Services. cluster_cidr: the range of all pods; traffic from elsewhere to a Service is
-    masqueraded."""
+class ClusterTable(Table):
+    """A table whose rules contain the ranges of all pods."""
+
+    def __init__(self, nft: Nft, cluster_cidr: str) -> None:
+        super().__init__(nft)
+        self.cluster_cidr = self._loaded_cidr = cluster_cidr
+
+    def _update(self, changes: Difference | None, whole: Callable[[], Elements]) -> int:
+        with LOCK:
+            if (cluster_cidr := self.cluster_cidr) != self._loaded_cidr:
+                self._loaded_cidr, self.loaded = cluster_cidr, False
+            return super()._update(changes, whole)
+
+
+class ServiceTable(ClusterTable):
+    """The table of Services. Traffic to a Service from outside the pods' ranges is masqueraded."""
 
     name = TABLE
 
     def __init__(self, nft: Nft, cluster_cidr: str) -> None:
-        super().__init__(nft)
-        self.cluster_cidr = cluster_cidr
+        super().__init__(nft, cluster_cidr)
+        self._udp: dict[str, dict[str, str]] = {}
 
     def base(self) -> list[str]:
         return base(self.cluster_cidr)
 
-    def changed(self, changes: Difference, wanted: Elements) -> None:
+    def changed(self, changes: Difference, replaced: bool) -> None:
         """Forget flows to removed endpoints. Packets of known flows skip the table, so they would still go there."""
-        keys = [key for _, key in changes.delete] + [key for _, key, _ in changes.add]
-        if not any(map(conntrack.is_udp, keys)):
+        deleted = [(name, key) for name, key in changes.delete if conntrack.is_udp(key)]
+        added = [(name, key, value) for name, key, value in changes.add if conntrack.is_udp(key)]
+        if not (deleted or added or (replaced and self._udp)):
             return
-        gone = {key: set[conntrack.Address]() for key in conntrack.targets(self.maps)}
-        forget_flows(partial(conntrack.stale, wanted=gone | conntrack.targets(wanted.maps)))
+        gone = {key: set[conntrack.Address]() for key in conntrack.targets(self._udp)}
+        if replaced:
+            self._udp = {}
+        for name, key in deleted:
+            del self._udp[name][key]
+        for name, key, value in added:
+            self._udp.setdefault(name, {})[key] = value
+        forget_flows(partial(conntrack.stale, wanted=gone | conntrack.targets(self._udp)))
+
+
+def release_memory() -> None:
+    """Return to the system what libnftables has freed: about a kilobyte for each element. Only glibc keeps it."""
+    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        trim(0)
 
 
 def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
@@ -232,19 +284,15 @@ def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
         log.warning("could not delete stale flows: error=%s", error)
 
 
-class PolicyTable(Table):
+class PolicyTable(ClusterTable):
     """The table of NetworkPolicies, for what is forwarded to and from this node's pods. A pod can always reach
     itself."""
 
     name = "knarr-policies"
 
-    def __init__(self, nft: Nft, cluster_cidr: str) -> None:
-        super().__init__(nft)
-        self.cluster_cidr = cluster_cidr
-
     def base(self) -> list[str]:
         # A node would unwrap a pod's packet to our tunnel, and trust the source address inside it.
-        tunneled = f"ip saddr {self.cluster_cidr} udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID}"
+        tunneled = f"ip saddr {{ {self.cluster_cidr} }} udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID}"
         return self.replacement(f"""
     map ingress {{ type ipv4_addr : verdict; }}
     map egress {{ type ipv4_addr : verdict; }}

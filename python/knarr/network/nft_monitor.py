@@ -7,12 +7,10 @@ number. So a check costs one system call while nothing changes, however large th
 
 from __future__ import annotations
 
-import errno
-import socket
 import weakref
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 from knarr.network import netlink
 
@@ -20,7 +18,6 @@ GROUP = 1 << 6  # NFNLGRP_NFTABLES
 NEW_GENERATION, GET_GENERATION = 0xA0F, 0xA10
 TABLE_NAME = GENERATION_ID = 1  # attributes
 FAMILIES = {1: "inet", 2: "ip", 7: "bridge"}
-SO_RCVBUFFORCE = 33
 QUEUE_BYTES = 4 << 20
 """Room for the announcements of some 30,000 elements. If any are lost, all tables count as changed."""
 
@@ -33,10 +30,7 @@ class Monitor:
         self._requests, self._announcements = netlink.connect(), netlink.connect()
         for each in (self._requests, self._announcements):
             weakref.finalize(self, each.close)
-        with suppress(PermissionError):  # in a user namespace, the default size has to do
-            self._announcements.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, QUEUE_BYTES)
-        self._announcements.bind((0, GROUP))
-        self._announcements.setblocking(False)
+        netlink.subscribe(self._announcements, GROUP, QUEUE_BYTES)
 
     def is_intact(self, table: str) -> bool:
         """Whether we have loaded or checked the table, and nobody else has changed it since."""
@@ -67,23 +61,17 @@ class Monitor:
 
     def _transactions(self) -> Counter[str] | None:
         """How many transactions have changed each table since the last call; None if announcements were lost."""
+        announcements = netlink.announcements(self._announcements)
+        if announcements is None:
+            return None
         changes: set[tuple[int, str]] = set()
-        transaction, lost = 0, False
-        while True:
-            try:
-                data = self._announcements.recv(netlink.RECEIVE_BYTES)
-            except BlockingIOError:
-                return None if lost else Counter(table for _, table in changes)
-            except OSError as error:
-                if error.errno != errno.ENOBUFS:
-                    raise
-                lost = True
-                continue
-            for kind, body in netlink.messages(data):
-                if kind == NEW_GENERATION:
-                    transaction += 1
-                else:
-                    changes.add((transaction, table_of(body)))
+        transaction = 0
+        for kind, body in announcements:
+            if kind == NEW_GENERATION:
+                transaction += 1
+            else:
+                changes.add((transaction, table_of(body)))
+        return Counter(table for _, table in changes)
 
 
 def table_of(announcement: bytes) -> str:

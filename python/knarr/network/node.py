@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.client import Client
-from knarr.kits.tasks import supervise
-from knarr.network import bridge, dns, firewall, kernel, nft
+from knarr.kits.tasks import Latch, supervise
+from knarr.network import bridge, dns, firewall, kernel, nft, pod_ranges
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.enforcer import Enforcer, NetworkError
 from knarr.network.host_ports import HostPorts
@@ -19,7 +19,9 @@ from knarr.network.masquerade import MasqueradeTable
 from knarr.network.proxy import Proxy
 from knarr.network.reach import PodRoutes
 from knarr.network.reconcile import reconcile
-from knarr.network.watches import Record
+from knarr.network.services import Object
+from knarr.network.values import Warn
+from knarr.network.watches import NAMESPACES, Record, Watch
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 
@@ -45,7 +47,7 @@ class NetworkConfig:
 
 class NodeNetwork:
     """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox.
-    own_node: returns its Node object."""
+    own_node: returns its Node object. The attribute cluster_cidr has the ranges of all pods, with the added ones."""
 
     def __init__(
         self,
@@ -71,6 +73,21 @@ class NodeNetwork:
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
+        self.cluster_cidr = config.cluster_cidr
+        self._firewall_due, self._masquerading_due = Latch(), Latch()
+        self._firewall_cidr = config.cluster_cidr
+        system = f"metadata.name={pod_ranges.NAMESPACE}"
+        self._ranges = Watch(
+            client, NAMESPACES, record, Latch(), self._put_ranges, lambda _key: None, field_selector=system
+        )
+
+    def _put_ranges(self, namespace: Object, warn: Warn) -> None:
+        cluster_cidr = pod_ranges.combined(self._config.cluster_cidr, pod_ranges.added_ranges(namespace, warn))
+        self.cluster_cidr = self._masquerade.cluster_cidr = self._proxy.table.cluster_cidr = cluster_cidr
+        self._routes.set_cluster_cidr(cluster_cidr)
+        self._enforcer.set_cluster_cidr(cluster_cidr)
+        for due in (self._proxy.changed, self._firewall_due, self._masquerading_due):
+            due.set()
 
     async def run(self) -> None:
         """Until cancelled. What is in the kernel stays there, so that connections survive a restart."""
@@ -82,14 +99,18 @@ class NodeNetwork:
 
             # The network of another runtime may have no bridge.
             start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
-            start("firewall", partial(reconcile, self._open_firewall, "check the output of `iptables -S`"))
+            start("pod-ranges", self._ranges.informer.run)
+            # Without the added ranges, the other tasks would remove what the previous process made for them.
+            await self._ranges.informer.synced.wait()
+            hint = "check the output of `iptables -S`"
+            start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
             start("service-proxy", self._proxy.run)
             start("network-policies", self._enforcer.run)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
             if own_network:
                 start("pod-routes", self._routes.run)
-                start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT))
+                start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT, self._masquerading_due))
                 start("pod-bridge", partial(reconcile, self._repair_bridge, "check the output of `ip address`"))
                 hint = "install iptables and the CNI plugins"
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
@@ -103,10 +124,13 @@ class NodeNetwork:
         await asyncio.to_thread(kernel.configure)
 
     async def _open_firewall(self) -> None:
-        config = self._config
+        config, cluster_cidr = self._config, self.cluster_cidr
         link = config.bridge if config.own_network else ""
-        desired = firewall.matches(config.cluster_cidr, link, config.dns_address, config.api_address)
-        await asyncio.to_thread(firewall.repair, self._tables, desired, config.cluster_cidr)
+        desired = firewall.matches(cluster_cidr, link, config.dns_address, config.api_address)
+        if cluster_cidr != self._firewall_cidr:
+            await asyncio.to_thread(firewall.apply, desired, cluster_cidr)
+            self._firewall_cidr = cluster_cidr
+        await asyncio.to_thread(firewall.repair, self._tables, desired, cluster_cidr)
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # before that, it would deny that existing Services exist

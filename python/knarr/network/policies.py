@@ -17,19 +17,22 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
-from knarr.network.elements import Elements
+from knarr.network.elements import Desired, Elements
+from knarr.network.scopes import Scope, reduced, scopes_in, selector_text
 from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network, parse_port, parse_protocol
 from knarr.pods import selects
 
 Object = dict[str, Any]
 Key = tuple[str, str]
+PodKey = tuple[str, ...]
+"""Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
 INGRESS, EGRESS = "ingress", "egress"
 NAMED = "ip daddr . meta l4proto . th dport"
 ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
@@ -285,25 +288,40 @@ def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
 
 @dataclass(slots=True)
 class State:
-    """All policies, and the pods and namespaces that they may be about. node: whose pods are guarded."""
+    """All policies and namespaces, this node's pods, and their possible peers. node: whose pods are guarded.
+
+    A pod that several watches deliver is kept once for each, because they do not move in step. scopes: the watches that
+    the last `settle` needs. isolated: the addresses that it found to have an ingress policy.
+    """
 
     node: str
     policies: dict[Key, Policy] = field(default_factory=dict)
-    pods: dict[Key, Pod] = field(default_factory=dict)
+    pods: dict[PodKey, Pod] = field(default_factory=dict)
     namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
-    _members: dict[Selected, set[Key]] = field(default_factory=dict)
-    """The pods of every selection in use; kept up to date by each change."""
+    scopes: set[Scope] = field(default_factory=set)
+    isolated: set[str] = field(default_factory=set)
+    _here: dict[str, set[PodKey]] = field(default_factory=dict)
+    """This node's pods by namespace."""
     _running: set[str] = field(default_factory=set)
-    """The addresses of this node's sandboxes. Their pods have the key ("", address)."""
-    _settled: Elements | None = None
+    """The addresses of this node's sandboxes."""
+    _members: dict[Selected, set[PodKey]] = field(default_factory=dict)
+    """The pods of every selection of peers in use; kept up to date by each change."""
+    _sets: dict[str, set[PodKey]] = field(default_factory=dict)
+    """The same by the name of their set, as of the last `settle`."""
+    _named: dict[tuple[str, str], str] = field(default_factory=dict)
+    """The set of each named port in use, by name and protocol."""
+    _dirty: set[PodKey] = field(default_factory=set)
+    _gates_dirty: bool = True
+    _desired: Desired = field(default_factory=Desired)
 
     def put_policy(self, item: Object, warn: Warn = ignore) -> None:
-        self.policies[item["metadata"]["namespace"], item["metadata"]["name"]] = policy_of(item, warn)
-        self._settled = None
+        namespace = item["metadata"]["namespace"]
+        self.policies[namespace, item["metadata"]["name"]] = policy_of(item, warn)
+        self._gates_dirty |= namespace in self._here
 
     def remove_policy(self, key: Key) -> None:
         self.policies.pop(key, None)
-        self._settled = None
+        self._gates_dirty |= key[0] in self._here
 
     def set_running(self, pods: Iterable[Pod]) -> None:
         """Take the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
@@ -311,32 +329,47 @@ class State:
         running = {pod.address: pod for pod in pods}
         for address in self._running | running.keys():
             self._set_pod(("", address), running.get(address))
+        if changed := self._running ^ running.keys():
+            self._dirty.update(key for key, pod in self.pods.items() if pod.address in changed)
         self._running = set(running)
 
-    def _current(self, keys: Iterable[Key]) -> list[Pod]:
-        """These pods, without the API's claims to the addresses of running sandboxes."""
-        return [self.pods[key] for key in keys if not key[0] or self.pods[key].address not in self._running]
+    def _current(self, key: PodKey) -> Pod | None:
+        """A pod, unless it is the API's claim to the address of a running sandbox."""
+        pod = self.pods.get(key)
+        return None if pod is None or (key[0] and pod.address in self._running) else pod
 
     def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
-        """Returns whether anything has changed."""
+        """Take a pod of this node. Returns whether anything has changed."""
         return self._set_pod((item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node, warn))
 
-    def _set_pod(self, key: Key, pod: Pod | None) -> bool:
-        if self.pods.get(key) == pod:
-            return False
-        if pod is None:
-            return self.remove_pod(key)
-        self.pods[key] = pod
-        self._settled = None
-        for one, members in self._members.items():
-            (members.add if self._selects(one, pod) else members.discard)(key)
-        return True
+    def put_peer(self, watch: str, item: Object) -> bool:
+        """The same for a pod from the watch of a scope. Its own node reports what is wrong with it."""
+        key, pod = (item["metadata"]["namespace"], item["metadata"]["name"], watch), pod_of(item, self.node)
+        return self._set_pod(key, pod and pod._replace(here=False))
 
-    def remove_pod(self, key: Key) -> bool:
-        self._settled = None
-        for members in self._members.values():
-            members.discard(key)
-        return self.pods.pop(key, None) is not None
+    def remove_pod(self, key: PodKey) -> bool:
+        return self._set_pod(key, None)
+
+    def _set_pod(self, key: PodKey, pod: Pod | None) -> bool:
+        before = self.pods.get(key)
+        if before == pod:
+            return False
+        self._dirty.add(key)
+        if before is not None and before.here:
+            self._here[before.namespace].remove(key)
+            if not self._here[before.namespace]:
+                del self._here[before.namespace]
+            self._gates_dirty = True
+        if pod is None:
+            del self.pods[key]
+        else:
+            self.pods[key] = pod
+            if pod.here:
+                self._here.setdefault(pod.namespace, set()).add(key)
+                self._gates_dirty = True
+        for one, members in self._members.items():
+            (members.add if pod is not None and self._selects(one, pod) else members.discard)(key)
+        return True
 
     def put_namespace(self, item: Object) -> None:
         name, labels = item["metadata"]["name"], item["metadata"].get("labels") or {}
@@ -349,7 +382,7 @@ class State:
             self._forget_by_namespace()
 
     def _forget_by_namespace(self) -> None:
-        self._settled = None
+        self._gates_dirty = True
         self._members = {one: members for one, members in self._members.items() if not one.namespaces}
 
     def _selects(self, one: Selected, pod: Pod) -> bool:
@@ -361,46 +394,70 @@ class State:
             return False
         return selects(selector(one.pods), pod.labels)
 
-    def members(self, one: Selected) -> set[Key]:
-        found = self._members.get(one)
-        if found is None:
-            found = {key for key, pod in self.pods.items() if self._selects(one, pod)}
-            self._members[one] = found
-        return found
+    def settle(self) -> Desired:
+        """Process the changes; returns the elements for this node's pods."""
+        if self._gates_dirty:
+            self._settle_gates()
+            self._gates_dirty = False
+        for key in self._dirty:
+            self._desired.put(key, self._memberships(key))
+        self._dirty = set()
+        return self._desired
 
-    def settle(self) -> Elements:
-        """The elements for this node's pods: the same object until something changes."""
-        if self._settled is None:
-            self._settled = self._elements()
-        return self._settled
+    def _gates(self) -> list[tuple[str, Gate]]:
+        """The chains of this node's pods, with their addresses."""
+        rules: dict[tuple[str, str], list[Allowed]] = defaultdict(list)
+        for key in sorted(key for key in self.policies if key[0] in self._here):
+            policy, here = self.policies[key], filter(None, map(self._current, self._here[key[0]]))
+            for address in {pod.address for pod in here if self._selects(policy.pods, pod)}:
+                for direction, allowed in ((INGRESS, policy.ingress), (EGRESS, policy.egress)):
+                    if allowed is not None:
+                        rules[address, direction] += allowed
+        return [(address, Gate(way, tuple(dict.fromkeys(allowed)))) for (address, way), allowed in rules.items()]
 
-    def _elements(self) -> Elements:
-        rules: dict[str, dict[str, list[Allowed]]] = {INGRESS: defaultdict(list), EGRESS: defaultdict(list)}
-        used: set[Selected] = set()
-        for _, policy in sorted(self.policies.items()):
-            used.add(policy.pods)
-            here = [pod.address for pod in self._current(self.members(policy.pods)) if pod.here]
-            for direction, allowed in ((INGRESS, policy.ingress), (EGRESS, policy.egress)):
-                if allowed is not None:
-                    for address in here:
-                        rules[direction][address] += allowed
+    def _settle_gates(self) -> None:
+        made, gates = Elements(), self._gates()
+        for address, gate in gates:
+            made.chains.add(gate)
+            made.add(gate.direction, address, f"jump {gate.name}")
+            made.add("itself", f"{address} . {address}")
+        needed = {(gate.direction, rule) for _, gate in gates for rule in gate.rules_}
+        self._use_peers({peer for _, rule in needed for peer in rule.peers or () if isinstance(peer, Selected)})
+        named = {(p.name, p.protocol): p.set_name for _, rule in needed for p in rule.ports or () if p.name}
+        if named != self._named:
+            self._named = named
+            self._dirty.update(key for key, pod in self.pods.items() if pod.ports)
+        made.maps |= {name: {} for name in (*self._sets, *named.values())}
+        self._desired.put((), made)
+        self.isolated = set(made.maps.get(INGRESS, ()))
+        self.scopes = reduced(scope for direction, rule in needed for scope in self._scopes(direction, rule))
+
+    def _use_peers(self, peers: set[Selected]) -> None:
+        self._members = {one: members for one, members in self._members.items() if one in peers}
+        for one in peers - self._members.keys():
+            self._members[one] = {key for key, pod in self.pods.items() if self._selects(one, pod)}
+        before, self._sets = self._sets, {one.name: members for one, members in self._members.items()}
+        for name in before.keys() | self._sets.keys():
+            if before.get(name) is not self._sets.get(name):
+                self._dirty |= before.get(name, set()) ^ self._sets.get(name, set())
+
+    def _scopes(self, direction: str, rule: Allowed) -> Iterator[Scope]:
+        peers = [peer for peer in rule.peers or () if isinstance(peer, Selected)]
+        has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
+        if has_names and (rule.peers is None or len(peers) < len(rule.peers)):
+            yield Scope()  # any pod may be the destination, and each has its own number for the name
+        for peer in peers:
+            if peer.namespaces:
+                yield from scopes_in(selector(peer.namespaces), selector(peer.pods), self.namespaces)
+            else:
+                yield Scope(peer.namespace, selector_text(selector(peer.pods)))
+
+    def _memberships(self, key: PodKey) -> Elements:
+        """A pod's elements in the sets of peers and of named ports."""
         made = Elements()
-        needed: set[Allowed] = set()
-        for direction, by_address in rules.items():
-            for address, allowed_here in by_address.items():
-                gate = Gate(direction, tuple(dict.fromkeys(allowed_here)))
-                needed.update(gate.rules_)
-                made.chains.add(gate)
-                made.add(direction, address, f"jump {gate.name}")
-                made.add("itself", f"{address} . {address}")
-        for peer in {peer for rule in needed for peer in rule.peers or () if isinstance(peer, Selected)}:
-            used.add(peer)
-            made.maps[peer.name] = dict.fromkeys((pod.address for pod in self._current(self.members(peer))), "")
-        named = {(port.name, port.protocol): port.set_name for rule in needed for port in rule.ports or () if port.name}
-        made.maps |= {set_name: {} for set_name in named.values()}
-        for pod in self._current(self.pods if named else ()):
+        if pod := self._current(key):
+            made.maps = {name: {pod.address: ""} for name, members in self._sets.items() if key in members}
             for name, protocol, number in pod.ports:
-                if (name, protocol) in named:
-                    made.add(named[name, protocol], f"{pod.address} . {protocol} . {number}")
-        self._members = {one: members for one, members in self._members.items() if one in used}
+                if (name, protocol) in self._named:
+                    made.add(self._named[name, protocol], f"{pod.address} . {protocol} . {number}")
         return made

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from knarr.client import Client, Resource
 from knarr.kits.tasks import Latch, describe_error
-from knarr.network.elements import Elements, Numbering, element_count, elements_of, merged, owners
+from knarr.network.elements import Desired, Elements, Numbering, element_count, elements_of
 from knarr.network.health import PROXY_PORT, HealthPorts, is_eligible, local_endpoints
 from knarr.network.metrics import SyncTimer
 from knarr.network.nft import HINT, ServiceTable
@@ -46,7 +46,8 @@ class Names(Protocol):
 class State:
     """Every Service with its endpoints, and the resulting elements.
 
-    taken: the external addresses of a Service that are cluster addresses of others. problems: for Events.
+    cluster_users, external_users: the Services by these addresses. checked: those with a health check port. problems:
+    for Events.
     """
 
     node: str
@@ -55,11 +56,12 @@ class State:
     backends: dict[Key, Backends] = field(default_factory=dict)
     slices: dict[Key, Slice] = field(default_factory=dict)
     numbering: dict[Key, Numbering] = field(default_factory=dict)
-    elements: dict[Key, Elements] = field(default_factory=dict)
     dirty: set[Key] = field(default_factory=set)
-    taken: dict[Key, list[str]] = field(default_factory=dict)
+    cluster_users: dict[str, list[Key]] = field(default_factory=dict)
+    external_users: dict[str, list[Key]] = field(default_factory=dict)
+    checked: dict[Key, Service] = field(default_factory=dict)
     problems: dict[Key, str] = field(default_factory=dict)
-    whole: Elements = field(default_factory=Elements)
+    desired: Desired = field(default_factory=Desired)
     zone: str = ""
 
     def set_zone(self, zone: str) -> None:
@@ -69,13 +71,35 @@ class State:
 
     def put_service(self, item: dict[str, Any], warn: Warn) -> None:
         service = service_of(item, warn)
-        if self.services.get(service.key) != service:
-            self.services[service.key] = service
-            self.dirty.add(service.key)
+        if self.services.get(key := service.key) == service:
+            return
+        self.remove_service(key)
+        self.services[key] = service
+        if service.health_port:
+            self.checked[key] = service
+        for users, address in self._addresses(service):
+            users.setdefault(address, []).append(key)
+        self._mark(service)
 
     def remove_service(self, key: Key) -> None:
-        if self.services.pop(key, None):
-            self.dirty.add(key)
+        if (service := self.services.pop(key, None)) is None:
+            return
+        self.checked.pop(key, None)
+        for users, address in self._addresses(service):
+            users[address].remove(key)
+            if not users[address]:
+                del users[address]
+        self._mark(service)
+
+    def _addresses(self, service: Service) -> list[tuple[dict[str, list[Key]], str]]:
+        cluster = [(self.cluster_users, address) for address in service.cluster_addresses]
+        return cluster + [(self.external_users, address) for address in service.external_addresses]
+
+    def _mark(self, service: Service) -> None:
+        """A Service's cluster address also decides whether others may have it as an external one."""
+        self.dirty.add(service.key)
+        for address in service.cluster_addresses:
+            self.dirty.update(self.external_users.get(address, ()))
 
     def put_slice(self, item: dict[str, Any], warn: Warn) -> None:
         new = slice_of(item, self.node, warn)
@@ -102,41 +126,30 @@ class State:
                 del self.backends[owner]
         self.dirty.add(owner)
 
-    def settle(self, names: Names | None) -> Elements:
+    def settle(self, names: Names | None) -> Desired:
         """Process the changed Services; returns the elements of all Services."""
-        if not self.dirty:
-            return self.whole
-        self._find_taken()
-        for key in self.dirty:
-            self.elements.pop(key, None)
+        dirty, self.dirty = self.dirty, set()
+        for key in dirty:
             self.problems.pop(key, None)
             try:
-                self._settle_service(key, names)
+                elements = self._settle_service(key, names)
             except Exception as error:
                 log.exception("could not process a Service: key=%s", key)
-                self.problems[key] = f"this Service is ignored: {describe_error(error)}"
-        self.dirty.clear()
-        self.whole = merged(self.elements[key] for key in owners(self.services) if key in self.elements)
-        return self.whole
+                self.problems[key], elements = f"this Service is ignored: {describe_error(error)}", Elements()
+            self.desired.put(key, elements)
+        return self.desired
 
-    def _find_taken(self) -> None:
-        owner = {address: key for key, service in self.services.items() for address in service.cluster_addresses}
-        owner |= dict.fromkeys(self.answered_here, ("", ""))
-        before, self.taken = self.taken, {}
-        for key, service in self.services.items():
-            for address in service.external_addresses:
-                if owner.get(address, key) != key:
-                    self.taken.setdefault(key, []).append(address)
-        self.dirty |= {key for key in before.keys() | self.taken.keys() if before.get(key) != self.taken.get(key)}
+    def _is_taken(self, address: str, key: Key) -> bool:
+        return address in self.answered_here or any(other != key for other in self.cluster_users.get(address, ()))
 
-    def _settle_service(self, key: Key, names: Names | None) -> None:
+    def _settle_service(self, key: Key, names: Names | None) -> Elements:
         service, behind = self.services.get(key), self.backends.get(key, Backends())
         if service is None:
             self.numbering.pop(key, None)
             if names:
                 names.remove(key)
-            return
-        if taken := set(self.taken.get(key, ())):
+            return Elements()
+        if taken := {address for address in service.external_addresses if self._is_taken(address, key)}:
             self.problems[key] = f"the external address {min(taken)} is another Service's cluster IP and is ignored"
             remaining = tuple(each for each in service.external_addresses if each not in taken)
             service = replace(service, external_addresses=remaining)
@@ -147,8 +160,9 @@ class State:
             self.problems[key] = f"its {ignored} are ignored: it needs {count} entries, and the limit is {ELEMENTS_MAX}"
         if names:
             names.put(service, behind)
-        if self.answered_here.isdisjoint(service.cluster_addresses):
-            self.elements[key] = elements_of(service, behind, self.numbering.setdefault(key, {}), self.zone)
+        if not self.answered_here.isdisjoint(service.cluster_addresses):
+            return Elements()
+        return elements_of(service, behind, self.numbering.setdefault(key, {}), self.zone)
 
 
 class Proxy:
@@ -174,16 +188,16 @@ class Proxy:
         self.state = state = State(node, answered_here)
         self._timer = SyncTimer()
         self.synced = asyncio.Event()
-        self._changed = Latch()
-        self.services = Watch(client, SERVICES, record, self._changed, state.put_service, state.remove_service)
-        self.slices = Watch(client, SLICES, record, self._changed, self._put_slice, self._remove_slice)
+        self.changed = Latch()
+        self.services = Watch(client, SERVICES, record, self.changed, state.put_service, state.remove_service)
+        self.slices = Watch(client, SLICES, record, self.changed, self._put_slice, self._remove_slice)
         self._informers = [self.services.informer, self.slices.informer]
         if names:
             namespaces = Watch(
                 client,
                 NAMESPACES,
                 record,
-                self._changed,
+                self.changed,
                 lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
                 lambda key: names.remove_namespace(key[1]),
             )
@@ -204,7 +218,7 @@ class Proxy:
                 tasks.create_task(informer.run())
             await self.services.informer.synced.wait()
             await self.slices.informer.synced.wait()
-            await reconcile(lambda: self._timed_step(health), HINT, self._changed)
+            await reconcile(lambda: self._timed_step(health), HINT, self.changed)
 
     async def _timed_step(self, health: HealthPorts) -> None:
         with self._timer.sync():
@@ -215,11 +229,10 @@ class Proxy:
         node = self._own_node()
         self.state.set_zone((node.get("metadata", {}).get("labels") or {}).get(ZONE_LABEL, ""))
         health.begin_update(is_eligible(node))
-        wanted = self.state.settle(self.names)
+        desired = self.state.settle(self.names)
         self.synced.set()
         self.services.report_conflicts(dict(self.state.problems))
-        # a large table takes tenths of a second, so do not block the event loop
-        touched = await asyncio.to_thread(self.table.apply, wanted)
-        await health.apply(local_endpoints(self.state.services.values(), self.state.backends))
+        touched = await self.table.follow(desired)
+        await health.apply(local_endpoints(self.state.checked.values(), self.state.backends))
         if touched:
             log.info("services applied: %d elements changed", touched)

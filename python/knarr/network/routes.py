@@ -19,11 +19,11 @@ Source: RFC 7348; flannel's vxlan backend, which uses the same three entries.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import IPv4Address, IPv4Network
 from typing import Any, NamedTuple
 
+from knarr.network.merging import Change
 from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network
 
 TUNNEL = "knarr-vxlan"
@@ -33,6 +33,9 @@ TUNNEL_BYTES = 50
 """The overhead of VXLAN per packet: Ethernet, IPv4, UDP and its own header."""
 PROTOCOL = 107
 """Marks a route as ours. Source: rtnetlink(7): numbers above RTPROT_STATIC are free for daemons."""
+ROUTES, NEIGHBOURS, FORWARDS = "routes", "neighbours", "forwards"
+"""The kernel's maps: the gateway by range, followed by TUNNEL if it is behind that link; the hardware address by
+gateway; the node's address by hardware address."""
 
 
 class Peer(NamedTuple):
@@ -44,23 +47,15 @@ class Peer(NamedTuple):
 
 
 class Here(NamedTuple):
-    """This node: its address, its own ranges, the network segment of its address, and the MTU of that link."""
+    """This node: its address, its own ranges, the network segment of its address, and the MTU of that link.
+    links: the indexes of all links in that segment."""
 
     address: IPv4Address
     ranges: tuple[IPv4Network, ...]
     segment: IPv4Network
     mtu: int
     always_tunnel: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Entries:
-    """The kernel's entries, wanted or existing. routes: (gateway, TUNNEL or "") by range; neighbours: hardware address
-    by gateway; forwards: node by hardware address."""
-
-    routes: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    neighbours: Mapping[str, str] = field(default_factory=dict)
-    forwards: Mapping[str, str] = field(default_factory=dict)
+    links: tuple[int, ...] = ()
 
 
 def peer_of(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
@@ -75,62 +70,37 @@ def peer_of(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
     return None
 
 
-def why_unroutable(here: Here, peer: Peer, cluster: IPv4Network) -> str:
+def why_unroutable(here: Here, peer: Peer, cluster: Sequence[IPv4Network]) -> str:
     """Why the kernel would reject the routes to this node's pods, or they would divert other traffic; "" if not."""
     address, segment = peer.address, here.segment
     edges = (segment.network_address, segment.broadcast_address) if segment.prefixlen < 31 else ()
     if address.is_unspecified or address.is_multicast or address.is_reserved or address in edges:
         return f"{address} is not the address of a host"
-    outside = [network for network in peer.ranges if not network.subnet_of(cluster)]
-    return f"{outside[0]} is not a part of the cluster's pod range {cluster}" if outside else ""
+    outside = [network for network in peer.ranges if not any(map(network.subnet_of, cluster))]
+    return f"{outside[0]} is not a part of the cluster's pod range {', '.join(map(str, cluster))}" if outside else ""
 
 
 def hardware_address(address: IPv4Address) -> str:
     """The hardware address of the tunnel link on the node with this address; a locally administered one."""
-    return ":".join(f"{byte:02x}" for byte in b"\x0a\x6b" + address.packed)
+    return (b"\x0a\x6b" + address.packed).hex(":")
 
 
-def wanted(here: Here, peers: Iterable[Peer]) -> Entries:
-    """The entries for the routes from here to the pods of all others. If two nodes claim a range, the first by name
-    gets it."""
-    routes: dict[str, tuple[str, str]] = {}
-    neighbours: dict[str, str] = {}
-    forwards: dict[str, str] = {}
-    for peer in sorted(peers):
-        if peer.address == here.address:
+def entries_of(here: Here, peer: Peer) -> dict[str, dict[str, str]]:
+    """The entries for the routes from here to the pods of another node, by map."""
+    made: dict[str, dict[str, str]] = {}
+    for network in peer.ranges:
+        if peer.address == here.address or any(network.overlaps(own) for own in here.ranges):
             continue
-        for network in peer.ranges:
-            if str(network) in routes or any(network.overlaps(own) for own in here.ranges):
-                continue
-            if peer.address in here.segment and not here.always_tunnel:
-                routes[str(network)] = (str(peer.address), "")
-                continue
-            gateway, hardware = str(network.network_address), hardware_address(peer.address)
-            routes[str(network)] = (gateway, TUNNEL)
-            neighbours[gateway] = hardware
-            forwards[hardware] = str(peer.address)
-    return Entries(routes, neighbours, forwards)
+        if peer.address in here.segment and not here.always_tunnel:
+            made.setdefault(ROUTES, {})[str(network)] = str(peer.address)
+            continue
+        gateway, hardware = str(network.network_address), hardware_address(peer.address)
+        made.setdefault(ROUTES, {})[str(network)] = f"{gateway} {TUNNEL}"
+        made.setdefault(NEIGHBOURS, {})[gateway] = hardware
+        made.setdefault(FORWARDS, {})[hardware] = str(peer.address)
+    return made
 
 
-def changes(there: Entries, wanted: Entries) -> tuple[list[str], list[str]]:
-    """The difference between existing and wanted entries: lines for `ip -batch` and for `bridge -batch`, in this order.
-    A route is added after the entries that it needs, and removed before them."""
-    ip, bridge = [], []
-    ip += [f"route del {network} proto {PROTOCOL}" for network in there.routes if network not in wanted.routes]
-    for gateway, hardware in wanted.neighbours.items():
-        if there.neighbours.get(gateway) != hardware:
-            ip.append(f"neigh replace {gateway} lladdr {hardware} dev {TUNNEL} nud permanent")
-    for network, (gateway, link) in wanted.routes.items():
-        if there.routes.get(network) != (gateway, link):
-            through = f"dev {link} onlink " if link else ""
-            ip.append(f"route replace {network} via {gateway} {through}proto {PROTOCOL}")
-    ip += [f"neigh del {gateway} dev {TUNNEL}" for gateway in there.neighbours if gateway not in wanted.neighbours]
-    for hardware, address in wanted.forwards.items():
-        if there.forwards.get(hardware) != address:
-            bridge.append(f"fdb replace {hardware} dev {TUNNEL} dst {address} self permanent")
-    bridge += [
-        f"fdb del {hardware} dev {TUNNEL} dst {address} self"
-        for hardware, address in there.forwards.items()
-        if hardware not in wanted.forwards
-    ]
-    return ip, bridge
+def ordered(changes: Iterable[Change[str]]) -> list[Change[str]]:
+    """A route is added after the entries that it needs, and removed before them."""
+    return sorted(changes, key=lambda change: 1 if change.map == ROUTES else 2 if change.after is None else 0)

@@ -179,7 +179,9 @@ def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str,
     state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints), unready]}, print)
     state.settle(None)
     state.set_zone(zone)
-    assert sorted(state.settle(None).maps["endpoints"].values()) == [f"10.0.0.{number} . 80" for number in chosen]
+    assert sorted(state.settle(None).whole().maps["endpoints"].values()) == [
+        f"10.0.0.{number} . 80" for number in chosen
+    ]
 
 
 @pytest.mark.parametrize("serving", [True, False])

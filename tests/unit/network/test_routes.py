@@ -11,7 +11,8 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.routes import TUNNEL, Entries, Here, Peer, changes, peer_of, wanted
+from knarr.network.merging import compare, merge
+from knarr.network.routes import TUNNEL, Here, Peer, entries_of, ordered, peer_of
 
 HERE = Here(IPv4Address("192.168.1.10"), (IPv4Network("10.244.0.0/24"),), IPv4Network("192.168.1.0/24"), 1500)
 
@@ -20,11 +21,15 @@ def peer(name: str, address: str, *ranges: str) -> Peer:
     return Peer(name, IPv4Address(address), tuple(map(IPv4Network, ranges)))
 
 
+def wanted(here: Here, peers: list[Peer]) -> dict[str, dict[str, str]]:
+    return merge(entries_of(here, each) for each in sorted(peers))
+
+
 def test_neighbours_are_routed_to_and_others_tunnelled_to() -> None:
     own = peer("here", "192.168.1.10", "10.244.0.0/24")
     made = wanted(HERE, [own, peer("b", "192.168.1.11", "10.244.1.0/24"), peer("c", "192.168.2.12", "10.244.2.0/24")])
-    assert made == Entries(
-        routes={"10.244.1.0/24": ("192.168.1.11", ""), "10.244.2.0/24": ("10.244.2.0", TUNNEL)},
+    assert made == dict(
+        routes={"10.244.1.0/24": "192.168.1.11", "10.244.2.0/24": f"10.244.2.0 {TUNNEL}"},
         neighbours={"10.244.2.0": "0a:6b:c0:a8:02:0c"},
         forwards={"0a:6b:c0:a8:02:0c": "192.168.2.12"},
     )
@@ -32,7 +37,7 @@ def test_neighbours_are_routed_to_and_others_tunnelled_to() -> None:
 
 def test_a_range_that_two_claim_has_one_route_and_ours_has_none() -> None:
     claims = [peer("c", "192.168.1.12", "10.244.1.0/24"), peer("b", "192.168.1.11", "10.244.1.0/24", "10.244.0.0/25")]
-    assert wanted(HERE, claims).routes == {"10.244.1.0/24": ("192.168.1.11", "")}
+    assert wanted(HERE, claims)["routes"] == {"10.244.1.0/24": "192.168.1.11"}
 
 
 def test_nodes_are_read() -> None:
@@ -56,24 +61,13 @@ peers = st.dictionaries(st.integers(1, 6), st.sampled_from(["192.168.1.", "192.1
 @given(peers, peers)
 def test_changes_lead_from_one_state_to_the_other(before: list[Peer], after: list[Peer]) -> None:
     old, new = wanted(HERE, before), wanted(HERE, after)
-    routes, neighbours, forwards = dict(old.routes), dict(old.neighbours), dict(old.forwards)
-    for_ip, for_bridge = changes(old, new)
-    for words in map(str.split, for_ip):
-        match words[:3]:
-            case ["route", "replace", network]:
-                assert "dev" not in words or words[4] in neighbours, "a gateway is known before it is used"
-                routes[network] = (words[4], TUNNEL if "dev" in words else "")
-            case ["route", "del", network]:
-                del routes[network]
-            case ["neigh", "replace", gateway]:
-                neighbours[gateway] = words[4]
-            case ["neigh", "del", gateway]:
-                assert all(via != gateway for via, _ in routes.values())
-                del neighbours[gateway]
-    for words in map(str.split, for_bridge):
-        if words[1] == "replace":
-            forwards[words[2]] = words[6]
+    state = {name: dict(old.get(name, {})) for name in ("routes", "neighbours", "forwards")}
+    for name, key, _, value in ordered(compare(old, new)):
+        if value is None:
+            del state[name][key]
         else:
-            del forwards[words[2]]
-    assert Entries(routes, neighbours, forwards) == new
-    assert changes(new, new) == ([], [])
+            state[name][key] = value
+        gateways = {via.split()[0] for via in state["routes"].values() if via.endswith(TUNNEL)}
+        assert gateways <= state["neighbours"].keys(), "a gateway is known as long as it is used"
+    assert {name: entries for name, entries in state.items() if entries} == new
+    assert not ordered(compare(new, new))

@@ -46,6 +46,11 @@ class Networking:
             settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods, own_node=own_node
         )
 
+    @property
+    def cluster_cidr(self) -> str:
+        """The ranges of all pods, with those that were added."""
+        return self._network.cluster_cidr
+
     def _pods(self) -> list[LocalPod]:
         return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
 

@@ -19,6 +19,7 @@ from typing import Any
 from knarr.client import AlreadyExists, ApiError, Conflict, Invalid, NotFound, Resource
 from knarr.client.protocol import Client
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
+from knarr.network.pod_ranges import FOLLOWS
 
 from ..config import LEVEL, AgentConfig
 from ..host import cni
@@ -320,6 +321,7 @@ class NodeStatus:
 
     async def _register(self) -> None:
         config = self._config
+        annotations = {VOLUMES: str(config.volumes_dir.resolve()), FOLLOWS: "true"}
         try:
             self.node = await self._client.get(NODES, config.node_name)
         except NotFound:
@@ -332,7 +334,7 @@ class NodeStatus:
                     "labels": labels(config),
                     "annotations": {
                         "volumes.kubernetes.io/controller-managed-attach-detach": "true",
-                        VOLUMES: str(config.volumes_dir.resolve()),
+                        **annotations,
                     },
                 },
                 "status": status,
@@ -351,10 +353,9 @@ class NodeStatus:
         wanted = labels(config)
         have = self.node["metadata"].get("labels") or {}
         patch: dict[str, Any] = {}
-        folder = str(config.volumes_dir.resolve())
         told = self.node["metadata"].get("annotations") or {}
-        if any(have.get(k) != v for k, v in wanted.items()) or told.get(VOLUMES) != folder:
-            patch["metadata"] = {"labels": wanted, "annotations": {VOLUMES: folder}}
+        if any(have.get(k) != v for k, v in wanted.items()) or not annotations.items() <= told.items():
+            patch["metadata"] = {"labels": wanted, "annotations": annotations}
         if self._had and not pod_cidrs(self.node):
             patch["spec"] = self._range()
         if patch:

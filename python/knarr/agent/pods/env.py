@@ -141,6 +141,18 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     return str(math.ceil(value / divisor))
 
 
+LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
+
+
+def linked_fields(service: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a Service that its variables need. A cluster may have thousands."""
+    metadata, spec = service["metadata"], service["spec"]
+    return {
+        "metadata": {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")},
+        "spec": {"clusterIP": spec.get("clusterIP"), "ports": spec.get("ports")},
+    }
+
+
 def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     """Docker-link style variables of the Services that have an address."""
     made: dict[str, str] = {}

@@ -27,6 +27,7 @@ from knarr.apiserver import hosts
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
+from knarr.network.pod_ranges import NAMESPACE, added_ranges
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
@@ -174,6 +175,9 @@ def host_address(server: ApiServer, given: str) -> str:
     for field in ("service_cidr", "cluster_cidr"):
         if field in server.settings and address in ipaddress.ip_network(server.settings[field]):
             raise invalid(f"{address} is in the cluster's own range {server.settings[field]}")
+    for added in added_ranges(server.local.request("get", "", "v1", "namespaces", name=NAMESPACE)):
+        if address in added:
+            raise invalid(f"{address} is in the cluster's own range {added}")
     return str(address)
 
 

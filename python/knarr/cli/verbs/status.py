@@ -45,6 +45,7 @@ def text(found: dict[str, Any]) -> str:
         *backup_status.lines(found["backups"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
+        *pod_ranges(found),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in next_to_end(found)),
         *key_rotation(found.get("keyRotation", RETIRED)),
@@ -61,6 +62,14 @@ def key_rotation(stage: str) -> list[str]:
 def next_to_end(found: dict[str, Any]) -> list[tuple[str, str]]:
     """The expiry date and name of the certificate that expires first; empty if there is none."""
     return sorted((ends, name) for name, ends in found["certificates"].items())[:1]
+
+
+def pod_ranges(found: dict[str, Any]) -> list[str]:
+    """A warning if few ranges are left for new nodes."""
+    if not (shortage := found.get("podRangeShortage")):
+        return []
+    use = "{taken} of {capacity} node ranges for pods are taken".format_map(shortage)
+    return [f"warning     {use}; make room for more nodes with `knarr ranges add CIDR`"]
 
 
 def store(found: dict[str, Any]) -> list[str]:

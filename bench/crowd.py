@@ -1,0 +1,245 @@
+"""What one real agent costs in a large cluster, beside kube-proxy in nftables mode.
+
+The other nodes, their pods and the Services are only objects in the API: for each Node, five pods and half a Service of
+ten endpoints. kube-proxy has a network namespace of its own and the same API server. CPU time includes the programs
+that each side starts. `python -m bench.crowd NODES` measures another size, without recording it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import pkgutil
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import Any
+
+from knarr import Client
+from knarr.kits import netns
+from knarr.network import netlink, nft_monitor
+
+from bench import report
+from bench.isolation import isolated
+from bench.processes import TICKS, resident_bytes
+from bench.programs import program
+from bench.results import KNARR, KUBERNETES, Figure, Origin, Section, Unavailable
+from bench.sides import NODE, Knarr
+
+NODES_VARIABLE, NODES = "KNARR_BENCH_NODES", 10_000
+PODS_CIDR = "100.64.0.0/10"
+FLAGS = ("--cluster-cidr", PODS_CIDR, "--node-cidr-mask-size", "26", "--node-monitor-grace-period", "86400")
+FIRST_NODE, FIRST_POD, FIRST_MARKER = (IPv4Address(text) for text in ("10.210.0.1", "100.65.0.1", "198.18.0.1"))
+ENDPOINTS, RATE, PHASE_SECONDS, WRITERS = 10, 20, 20, 32
+SETTLE_SECONDS_MAX, QUIET_SHARE = 600, 0.1
+
+Step = Callable[[int], Awaitable[object]]
+
+
+def measure(directory: Path) -> list[Figure]:
+    program("kube-proxy")  # while there is a network to install it from
+    return isolated(measure_here, directory)
+
+
+def measure_here(directory: Path) -> list[Figure]:
+    with Knarr(directory / "knarr", FLAGS).running(node=True) as side, ExitStack() as stack:
+        pids = {KNARR: side.node()[0], KUBERNETES: stack.enter_context(kube_proxy(side.kubeconfig, directory))}
+        arrivals = {name: stack.enter_context(Arrivals(pid)) for name, pid in pids.items()}
+        return asyncio.run(run(side.kubeconfig, int(os.environ.get(NODES_VARIABLE, NODES)), pids, arrivals))
+
+
+@contextmanager
+def kube_proxy(kubeconfig: Path, directory: Path) -> Iterator[int]:
+    """Yields its pid."""
+    command = [
+        program("kube-proxy"), f"--kubeconfig={kubeconfig}", "--proxy-mode=nftables", f"--hostname-override={NODE}",
+        f"--cluster-cidr={PODS_CIDR}", "--conntrack-max-per-core=0",
+    ]  # fmt: skip
+    with open(netns.OWN) as outer, netns.empty(), (directory / "kube-proxy.log").open("w") as log:
+        link = f"ip link add eth0 up type veth peer name peer0 netns /proc/{os.getpid()}/fd/{outer.fileno()}"
+        subprocess.run(["sh", "-ec", f"{link}; ip address add 192.0.2.78/24 dev eth0"], check=True)
+        process = subprocess.Popen(command, stdout=log, stderr=log)
+    try:
+        subprocess.run(["ip", "link", "set", "peer0", "master", "bench0", "up"], check=True)
+        yield process.pid
+    finally:
+        process.kill()
+        process.wait()
+
+
+class Arrivals:
+    """When addresses first appear in the nftables of a process's network namespace, by the kernel's announcements."""
+
+    def __init__(self, pid: int) -> None:
+        self.sent: dict[bytes, float] = {}
+        self.seconds: list[float] = []
+        self._open = True
+        with open(f"/proc/{pid}/ns/net") as namespace, netns.entered(namespace.fileno()):
+            self._socket = netlink.connect()
+        netlink.subscribe(self._socket, nft_monitor.GROUP, 256 << 20)
+        self._socket.settimeout(0.5)
+        self._thread = threading.Thread(target=self._read)
+
+    def __enter__(self) -> Arrivals:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._open = False
+        self._thread.join()
+        self._socket.close()
+
+    def _read(self) -> None:
+        while self._open:
+            try:
+                data = self._socket.recv(netlink.RECEIVE_BYTES)
+            except OSError:  # nothing came, or too much while a whole table was loaded
+                continue
+            for address in [address for address in list(self.sent) if address in data]:
+                self.seconds.append(time.monotonic() - self.sent.pop(address))
+
+    def take_p99_ms(self) -> float:
+        """Raises Unavailable if an address has not arrived."""
+        if self.sent:
+            raise Unavailable(f"{socket.inet_ntoa(next(iter(self.sent)))} has not reached the kernel")
+        seconds, self.seconds = sorted(self.seconds), []
+        return seconds[int(len(seconds) * 0.99)] * 1000
+
+
+def cpu_seconds(pid: int) -> float:
+    """With that of the children that have ended."""
+    return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15])) / TICKS
+
+
+def manifest(kind: str, name: str, labels: Mapping[str, str] | None = None, **content: Any) -> dict[str, Any]:
+    group = {"EndpointSlice": "discovery.k8s.io/", "NetworkPolicy": "networking.k8s.io/"}.get(kind, "")
+    return {"apiVersion": f"{group}v1", "kind": kind, "metadata": {"name": name, "labels": labels or {}}, **content}
+
+
+class Crowd:
+    """Creates and changes the objects, by number."""
+
+    def __init__(self, client: Client, nodes: int, arrivals: Mapping[str, Arrivals]) -> None:
+        self._client, self._nodes, self._arrivals = client, nodes, arrivals
+        self._markers = 0
+
+    async def add_node(self, number: int) -> None:
+        addresses = [{"type": "InternalIP", "address": str(FIRST_NODE + number)}]
+        status = {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}, "addresses": addresses}
+        await self._client.create(manifest("Node", f"n{number}", status=status))
+
+    async def report_status(self, number: int) -> None:
+        status = {"images": [{"names": [f"image-{number}-{each}"], "sizeBytes": 1} for each in range(50)]}
+        await self._client.patch(f"node/n{number % self._nodes}", {"status": status}, subresource="status")
+
+    def _endpoints(self, number: int) -> list[dict[str, Any]]:
+        return [{"addresses": [str(FIRST_POD + number * ENDPOINTS + each)]} for each in range(ENDPOINTS)]
+
+    async def add_service(self, number: int) -> None:
+        name, ports = f"s{number}", [{"name": "", "port": 80}]
+        await self._client.create(manifest("Service", name, spec={"ports": ports}))
+        content = {"addressType": "IPv4", "ports": ports, "endpoints": self._endpoints(number)}
+        await self._client.create(manifest("EndpointSlice", name, {"kubernetes.io/service-name": name}, **content))
+
+    async def _change_endpoints(self, number: int, kept: int) -> None:
+        number, marker = number % (self._nodes // 2), FIRST_MARKER + self._markers
+        self._markers += 1
+        for arrivals in self._arrivals.values():
+            arrivals.sent[marker.packed] = time.monotonic()
+        endpoints = [*self._endpoints(number)[:kept], {"addresses": [str(marker)]}]
+        await self._client.patch(f"endpointslice/s{number}", {"endpoints": endpoints})
+
+    async def replace_endpoint(self, number: int) -> None:
+        await self._change_endpoints(number, ENDPOINTS - 1)
+
+    async def add_endpoint(self, number: int) -> None:
+        await self._change_endpoints(number, ENDPOINTS)
+
+    async def add_pod(self, number: int, node: str = "") -> None:
+        spec = {"nodeName": node or f"n{number % self._nodes}", "containers": [{"name": "c", "image": "x"}]}
+        await self._client.create(manifest("Pod", f"p{number}", {"app": f"a{number % 100}"}, spec=spec))
+        status = {"phase": "Running", "podIPs": [{"ip": str(FIRST_POD + number)}]}
+        await self._client.patch(f"pod/p{number}", {"status": status}, subresource="status")
+
+    async def add_policy(self) -> None:
+        """It applies to a real pod on the measured node, and lets in a hundredth of the other pods."""
+        container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sleep", "86400"]}
+        spec = {"nodeName": NODE, "containers": [container], "terminationGracePeriodSeconds": 0}
+        own, peers = {"app": "guarded"}, [{"podSelector": {"matchLabels": {"app": "a2"}}}]
+        policy = {"podSelector": {"matchLabels": own}, "ingress": [{"from": peers}]}
+        await self._client.create(manifest("NetworkPolicy", "one", spec=policy))
+        await self._client.create(manifest("Pod", "guarded", own, spec=spec))
+        await self._client.wait("pod/guarded", "condition=Ready", timeout=SETTLE_SECONDS_MAX)
+
+
+async def settle(pids: Mapping[str, int]) -> None:
+    """Wait until both sides have caught up."""
+    for _ in range(SETTLE_SECONDS_MAX // 3):
+        before = [cpu_seconds(pid) for pid in pids.values()]
+        await asyncio.sleep(3)
+        if all(cpu_seconds(pid) - then < 3 * QUIET_SHARE for pid, then in zip(pids.values(), before, strict=True)):
+            return
+
+
+async def fill(step: Step, count: int, pids: Mapping[str, int]) -> None:
+    numbers = iter(range(count))
+
+    async def write() -> None:
+        for number in numbers:
+            await step(number)
+
+    await asyncio.gather(*(write() for _ in range(WRITERS)))
+    await settle(pids)
+
+
+async def phase(label: str, pids: Mapping[str, int], step: Step | None = None, rate: int = 1) -> Figure:
+    """Each side's share of a core while `step` is called at this rate."""
+    before, began = {name: cpu_seconds(pid) for name, pid in pids.items()}, time.monotonic()
+    for number in range(PHASE_SECONDS * rate):
+        if step is not None:
+            await step(number)
+        await asyncio.sleep(began + (number + 1) / rate - time.monotonic())
+    seconds = time.monotonic() - began
+    shares = {name: 100 * (cpu_seconds(pid) - before[name]) / seconds for name, pid in pids.items()}
+    print(f"{label}: {shares}", file=sys.stderr, flush=True)
+    return Figure(label, "% of a core", shares)
+
+
+async def run(kubeconfig: Path, nodes: int, pids: Mapping[str, int], arrivals: Mapping[str, Arrivals]) -> list[Figure]:
+    agent, services, pods = {KNARR: pids[KNARR]}, nodes // 2, nodes * 5
+    async with Client(kubeconfig) as client:
+        crowd = Crowd(client, nodes, arrivals)
+        await fill(crowd.add_node, nodes, pids)
+        figures = [
+            await phase(f"{nodes:,} Nodes, and one joins each second", agent, lambda n: crowd.add_node(nodes + n)),
+            await phase(f"{RATE} Nodes report their status each second", agent, crowd.report_status, RATE),
+        ]
+        await fill(crowd.add_service, services, pids)
+        figures.append(await phase(f"also {services:,} Services, idle", pids))
+        for verb, step in (("replaced", crowd.replace_endpoint), ("added", crowd.add_endpoint)):
+            figures.append(await phase(f"{RATE} endpoints are {verb} each second", pids, step, RATE))
+            await settle(pids)
+            delays = {name: each.take_p99_ms() for name, each in arrivals.items()}
+            figures.append(Figure(f"from the request until it is {verb} in the kernel, 99th percentile", "ms", delays))
+        await fill(crowd.add_pod, pods, agent)
+        await crowd.add_policy()
+        await settle(agent)
+        label = f"also {pods:,} pods and a NetworkPolicy, {RATE} new pods each second"
+        figures.append(await phase(label, agent, lambda number: crowd.add_pod(pods + number), RATE))
+    memory = {name: resident_bytes([pid], "Rss") / (1 << 20) for name, pid in pids.items()}
+    return [*figures, Figure("memory at the end", "MiB", memory)]
+
+
+if __name__ == "__main__":
+    os.environ[NODES_VARIABLE] = str(int(sys.argv[1]))
+    origin = Origin.now(f"python -m bench.crowd {sys.argv[1]}")
+    # By its full name, because another process imports it.
+    with tempfile.TemporaryDirectory(prefix="knarr-bench-", ignore_cleanup_errors=True) as temporary:
+        print(report.section(Section(origin, pkgutil.resolve_name("bench.crowd:measure")(Path(temporary)))))

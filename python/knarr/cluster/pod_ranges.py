@@ -1,0 +1,118 @@
+"""Adds address ranges for pods to a running cluster, and counts how much of them the nodes have taken."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Network
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+from knarr.client.errors import ApiError
+from knarr.cluster.config import Config
+from knarr.cluster.config_checks import NODES_BITS_MAX
+from knarr.cluster.health import SECONDS_MAX, call, failing_as
+from knarr.cluster.refusal import Refusal
+from knarr.network.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
+from knarr.network.values import ignore, parse_address, parse_each, parse_network
+
+Object = dict[str, Any]
+SYSTEM = f"/api/v1/namespaces/{NAMESPACE}"
+ON_A_MASTER = "run it on a master"
+KNARR_NODE = "knarr.dev/volumes"
+"""An annotation that every agent sets, and no kubelet."""
+RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4")))
+WARNING_SHARE = 0.8
+NODES_PER_PAGE = 500
+
+
+class Use(NamedTuple):
+    """How many nodes have their part of a range, and how many can."""
+
+    network: IPv4Network
+    nodes: int
+    capacity: int
+
+
+def listed(config: Config) -> list[Use]:
+    """The configured range, then the added ones. Raises Refusal."""
+    with failing_as("cannot list the pod ranges", ON_A_MASTER):
+        return uses(_ranges(config, call(config, "GET", SYSTEM)), config.node_prefix, list(_nodes(config)))
+
+
+def add(config: Config, text: str) -> Use:
+    """Raises Refusal."""
+    try:
+        network = parse_range(text)
+    except ValueError as error:
+        raise Refusal(str(error), "use an unused private range, such as 10.245.0.0/16") from None
+    with failing_as(f"cannot add {network}", ON_A_MASTER):
+        system = call(config, "GET", SYSTEM)
+        check(config, network, _ranges(config, system), list(_nodes(config)))
+        annotations = system["metadata"].setdefault("annotations", {})
+        annotations[ANNOTATION] = ",".join(map(str, (*added_ranges(system), network)))
+        call(config, "PUT", SYSTEM, system)
+    return uses([network], config.node_prefix, [])[0]
+
+
+def check(config: Config, network: IPv4Network, ranges: Sequence[IPv4Network], nodes: Sequence[Object]) -> None:
+    """Raises Refusal if the range cannot be added to these."""
+    size, another = config.node_prefix, "use another range"
+    if not size - NODES_BITS_MAX <= network.prefixlen <= size:
+        smallest = max(size - NODES_BITS_MAX, 8)
+        raise Refusal(f"{network} does not fit nodes that get a /{size} each", f"use a /{smallest} to a /{size}")
+    taken = {each: "the reserved range" for each in RESERVED} | dict.fromkeys(ranges, "the pod range")
+    for other, what in (taken | {IPv4Network(config.service_cidr): "the Service range"}).items():
+        if network.overlaps(other):
+            raise Refusal(f"{network} overlaps {what} {other}", another)
+    for node in nodes:
+        name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
+        texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
+        if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
+            raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", another)
+        if overlapping := [own for own in _ranges_of(node) if own.overlaps(network)]:
+            raise Refusal(f"{network} overlaps {overlapping[0]}, the pod range of node {name}", another)
+        if _ranges_of(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
+            raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
+
+
+def uses(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[Use]:
+    given = [own for node in nodes for own in _ranges_of(node)]
+    usable = [network for network in ranges if network.prefixlen <= node_prefix]
+    return [Use(each, sum(own.subnet_of(each) for own in given), 1 << node_prefix - each.prefixlen) for each in usable]
+
+
+def shortage(config: Config) -> dict[str, int] | None:
+    """The numbers of taken and of all node ranges if they are running out; None otherwise, or if that is unknown."""
+    try:
+        ranges = _ranges(config, call(config, "GET", SYSTEM, seconds=SECONDS_MAX))
+        capacity = sum(each.capacity for each in uses(ranges, config.node_prefix, []))
+        page = call(config, "GET", "/api/v1/nodes?limit=1", seconds=SECONDS_MAX)
+        # Not every Node has a range, but counting them is far cheaper than listing them.
+        if len(page["items"]) + page["metadata"].get("remainingItemCount", 0) < capacity * WARNING_SHARE:
+            return None
+        taken = sum(each.nodes for each in uses(ranges, config.node_prefix, list(_nodes(config))))
+    except (ApiError, Refusal):
+        return None
+    return {"taken": taken, "capacity": capacity} if taken >= capacity * WARNING_SHARE else None
+
+
+def _ranges(config: Config, system: Object) -> list[IPv4Network]:
+    return [IPv4Network(config.cluster_cidr), *added_ranges(system)]
+
+
+def _ranges_of(node: Object) -> list[IPv4Network]:
+    parsed = parse_each(parse_network, (node.get("spec") or {}).get("podCIDRs"), ignore)
+    return [each for each in parsed if isinstance(each, IPv4Network)]
+
+
+def _nodes(config: Config) -> Iterator[Object]:
+    """Only the fields that matter here."""
+    token = ""
+    while True:
+        page = call(config, "GET", f"/api/v1/nodes?{urlencode({'limit': NODES_PER_PAGE, 'continue': token})}")
+        for node in page["items"]:
+            metadata = {key: node["metadata"].get(key) for key in ("name", "annotations")}
+            addresses = (node.get("status") or {}).get("addresses")
+            yield {"metadata": metadata, "spec": node.get("spec"), "status": {"addresses": addresses}}
+        if not (token := page["metadata"].get("continue", "")):
+            return

@@ -1,0 +1,114 @@
+"""Merges the entries of many objects into the kernel's maps, at a cost that depends only on what has changed.
+
+    web    hairpin: {10.244.0.7}   services: {192.0.2.9 . tcp . 80: goto of_2}
+    www    hairpin: {10.244.0.7}   services: {192.0.2.9 . tcp . 80: goto of_5}
+
+A key exists as long as any object has it. If several do, the first in sorted order decides its value: here `web`, and
+`www` once `web` is gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Generic, NamedTuple, TypeVar
+
+Value = TypeVar("Value")
+Owner = tuple[str, ...]
+Maps = Mapping[str, Mapping[str, Value]]
+
+
+class Change(NamedTuple, Generic[Value]):
+    """None: the key does not exist."""
+
+    map: str
+    key: str
+    before: Value | None
+    after: Value | None
+
+
+def merge(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
+    """The same as `Merged`, from scratch. The first part that has a key decides its value."""
+    whole: dict[str, dict[str, Value]] = {}
+    for part in parts:
+        for name, entries in part.items():
+            into = whole.setdefault(name, {})
+            for key, value in entries.items():
+                into.setdefault(key, value)
+    return whole
+
+
+def compare(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
+    for name in sorted({*before, *after}):
+        old, new = before.get(name, {}), after.get(name, {})
+        yield from (Change(name, key, value, new.get(key)) for key, value in old.items() if new.get(key) != value)
+        yield from (Change(name, key, None, value) for key, value in new.items() if key not in old)
+
+
+class Merged(Generic[Value]):
+    """The parts of all owners, and what has changed since the last `take`."""
+
+    def __init__(self) -> None:
+        self._parts: dict[Owner, Maps[Value]] = {}
+        # Nearly all keys have one owner, and a set for each would double the memory.
+        self._owners: dict[str, dict[str, Owner | set[Owner]]] = {}
+        self._before: dict[tuple[str, str], Value | None] | None = None
+
+    def get(self, name: str, key: str) -> Value | None:
+        owners = self._owners.get(name, {}).get(key)
+        if owners is None:
+            return None
+        return self._parts[min(owners) if isinstance(owners, set) else owners][name][key]
+
+    def has_entries(self, name: str) -> bool:
+        return name in self._owners
+
+    def whole(self) -> dict[str, dict[str, Value]]:
+        return merge(self._parts[owner] for owner in sorted(self._parts))
+
+    def put(self, owner: Owner, part: Maps[Value]) -> None:
+        """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards."""
+        changes = list(compare(self._parts.get(owner, {}), part))
+        if self._before is not None:
+            for name, key, _, _ in changes:
+                self._before.setdefault((name, key), self.get(name, key))
+        for name, key, before, after in changes:
+            if before is None:
+                self._claim(name, key, owner)
+            elif after is None:
+                self._release(name, key, owner)
+        if part:
+            self._parts[owner] = part
+        else:
+            self._parts.pop(owner, None)
+
+    def take(self) -> list[Change[Value]] | None:
+        """The changes since the last call. None at the first one: everything is new, so use `whole`."""
+        before, self._before = self._before, {}
+        if before is None:
+            return None
+        changes = (Change(name, key, value, self.get(name, key)) for (name, key), value in before.items())
+        return [change for change in changes if change.before != change.after]
+
+    def forget_changes(self) -> None:
+        """Let the next `take` return None."""
+        self._before = None
+
+    def _claim(self, name: str, key: str, owner: Owner) -> None:
+        keys = self._owners.setdefault(name, {})
+        others = keys.get(key)
+        if isinstance(others, set):
+            others.add(owner)
+        else:
+            keys[key] = owner if others is None else {others, owner}
+
+    def _release(self, name: str, key: str, owner: Owner) -> None:
+        keys = self._owners[name]
+        owners = keys[key]
+        if isinstance(owners, set):
+            owners.remove(owner)
+            if len(owners) == 1:
+                keys[key] = owners.pop()
+            return
+        del keys[key]
+        if not keys:
+            del self._owners[name]

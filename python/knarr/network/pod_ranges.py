@@ -1,0 +1,47 @@
+"""The address ranges of all pods: the configured one, and those that were added to the running cluster.
+
+Added ranges are in an annotation of the namespace kube-system, which cannot be deleted. The API server reads it there
+when it assigns a range to a Node (`knarr-kinds/src/node/ranges.rs`). Like kube-proxy's `--cluster-cidr`, a
+`cluster_cidr` in this package may be several ranges, separated by commas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from ipaddress import IPv4Network, collapse_addresses
+from typing import Any
+
+from knarr.network.values import Warn, ignore, parse_each
+
+NAMESPACE, ANNOTATION = "kube-system", "knarr.dev/pod-ranges"
+FOLLOWS = "knarr.dev/follows-pod-ranges"
+"""The annotation of a Node whose agent reads the added ranges."""
+PREFIX_MIN = 8
+
+
+def parse_range(text: str) -> IPv4Network:
+    """Only the canonical form is accepted, so that every reader finds the same ranges. Raises ValueError."""
+    try:
+        network = IPv4Network(text)
+    except ValueError:
+        raise ValueError(f"{text!r} is not an IPv4 range such as 10.245.0.0/16") from None
+    if str(network) != text:
+        raise ValueError(f"{text!r} is not written as {network}")
+    if network.prefixlen < PREFIX_MIN:
+        raise ValueError(f"{text} is larger than a /{PREFIX_MIN}")
+    return network
+
+
+def added_ranges(namespace: Mapping[str, Any], warn: Warn = ignore) -> tuple[IPv4Network, ...]:
+    """Parse the Namespace kube-system."""
+    text = (namespace["metadata"].get("annotations") or {}).get(ANNOTATION)
+    return parse_each(parse_range, text.split(",") if text else (), warn)
+
+
+def networks(cluster_cidr: str) -> list[IPv4Network]:
+    return [IPv4Network(each, strict=False) for each in cluster_cidr.split(",")]
+
+
+def combined(configured: str, added: tuple[IPv4Network, ...]) -> str:
+    """The `cluster_cidr` with all ranges. They do not overlap, which nftables requires."""
+    return ",".join(map(str, collapse_addresses([*networks(configured), *added])))

@@ -1,0 +1,78 @@
+"""Which pods a node must watch to know the peers in the policies of its own pods.
+
+The API server selects them by namespace and labels. So the masters' cost is that of the pods that the policies name,
+on the nodes that apply them, and not nodes times pods. A scope may contain more pods than a policy names, because
+`policies.py` matches each pod again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any, NamedTuple
+
+from knarr.pods import selects
+
+SCOPES_MAX = 64
+"""Each one is a watch. With more, the node uses fewer and wider ones."""
+NAMESPACES_MAX = 8
+"""A selection in more namespaces than this is one watch of all namespaces."""
+SELECTOR_CHARACTERS_MAX = 1000
+NAME = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
+PREFIX = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+FORMS = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
+
+Selector = Mapping[str, Any]
+
+
+class Scope(NamedTuple):
+    """The pods of one watch. namespace: "" for all. labels: a selector in text form."""
+
+    namespace: str = ""
+    labels: str = ""
+
+
+def scopes_in(namespaces: Selector, pods: Selector, labels: Mapping[str, Mapping[str, str]]) -> list[Scope]:
+    """The scopes for pods in selected namespaces. labels: those of each namespace."""
+    text, selected = selector_text(pods), [name for name, own in labels.items() if selects(namespaces, own)]
+    if not namespaces or len(selected) > NAMESPACES_MAX:
+        return [Scope("", text)]
+    return [Scope(name, text) for name in selected]
+
+
+def reduced(scopes: Iterable[Scope]) -> set[Scope]:
+    """At most SCOPES_MAX scopes that contain all these."""
+    given = set(scopes)
+    for wider in (given, {Scope(each.namespace) if each.namespace else each for each in given}):
+        kept = {each for each in wider if wider.isdisjoint(_containing(each))}
+        if len(kept) <= SCOPES_MAX:
+            return kept
+    return {Scope()}
+
+
+def _containing(scope: Scope) -> set[Scope]:
+    return {Scope(), Scope(scope.namespace), Scope("", scope.labels)} - {scope}
+
+
+def selector_text(selector: Selector) -> str:
+    """A LabelSelector in text form. Terms that the server might reject are left out, which selects more pods."""
+    terms = [(key, "In", [value]) for key, value in (selector.get("matchLabels") or {}).items()]
+    for each in selector.get("matchExpressions") or ():
+        terms.append((each.get("key", ""), each.get("operator", ""), each.get("values") or []))
+    text = ""
+    for term in sorted(filter(None, (_term_text(*term) for term in terms))):
+        if len(text) + len(term) < SELECTOR_CHARACTERS_MAX:
+            text += f",{term}" if text else term
+    return text
+
+
+def _term_text(key: str, operator: str, values: list[str]) -> str:
+    prefix, slash, name = key.rpartition("/")
+    words = [name, *values]
+    if operator not in FORMS or (operator in ("In", "NotIn")) != bool(values) or not {"in", "notin"}.isdisjoint(words):
+        return ""
+    if not all(map(NAME.fullmatch, words)) or (slash and not PREFIX.fullmatch(prefix)):
+        return ""
+    if operator == "In" and len(values) == 1:
+        return f"{key}={values[0]}"  # the server has an index for this form
+    return FORMS[operator].format(key, ",".join(sorted(values)))

@@ -1,0 +1,78 @@
+"""Goal: only a range that breaks nothing can be added, and every reader finds the same ranges. Method: tables."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Network
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from knarr.cluster import pod_ranges
+from knarr.cluster.refusal import Refusal
+from knarr.network.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combined
+
+CONFIG: Any = SimpleNamespace(cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24)
+
+
+def node(name: str, cidr: str = "", address: str = "192.168.1.10", *annotations: str) -> dict[str, Any]:
+    return {
+        "metadata": {"name": name, "annotations": dict.fromkeys(annotations, "true")},
+        "spec": {"podCIDRs": [cidr] if cidr else None},
+        "status": {"addresses": [{"address": name}, {"address": address}]},
+    }
+
+
+class Server:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, nodes: list[dict[str, Any]]) -> None:
+        self.system, self.nodes = {"metadata": {"annotations": {ANNOTATION: "10.250.0.0/24"}}}, nodes
+        monkeypatch.setattr(pod_ranges, "call", self.call)
+
+    def call(self, _config: object, method: str, path: str, body: Any = None, **_options: object) -> Any:
+        if method == "PUT":
+            self.system = body
+        if path == pod_ranges.SYSTEM:
+            return {"metadata": {"annotations": dict(self.system["metadata"]["annotations"])}}
+        return {"items": self.nodes, "metadata": {}}
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("fd00::/64", "is not an IPv4 range"),
+        ("10.245.0.1/16", "is not an IPv4 range"),
+        ("10.245.0.0/255.255.0.0", "is not written as 10.245.0.0/16"),
+        ("10.0.0.0/7", "is larger than a /8"),
+        ("10.245.0.0/25", "does not fit nodes that get a /24 each"),
+        ("127.1.0.0/16", "overlaps the reserved range 127.0.0.0/8"),
+        ("10.244.0.0/16", "overlaps the pod range 10.244.0.0/22"),
+        ("10.250.0.0/24", "overlaps the pod range 10.250.0.0/24"),
+        ("10.96.4.0/24", "overlaps the Service range"),
+        ("192.168.0.0/16", "contains 192.168.1.10, the address of node a"),
+        ("172.16.0.0/16", "overlaps 172.16.3.0/24, the pod range of node a"),
+        ("10.245.0.0/16", "node old runs a release that would not route 10.245.0.0/16"),
+    ],
+)
+def test_a_harmful_range_is_rejected(monkeypatch: pytest.MonkeyPatch, text: str, message: str) -> None:
+    server = Server(monkeypatch, [node("a", "172.16.3.0/24"), node("old", "10.244.0.0/24", "", pod_ranges.KNARR_NODE)])
+    with pytest.raises(Refusal, match=message):
+        pod_ranges.add(CONFIG, text)
+    assert server.system["metadata"]["annotations"] == {ANNOTATION: "10.250.0.0/24"}
+
+
+def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = [node(f"n{n}", f"10.244.{n}.0/24", "192.168.1.10", pod_ranges.KNARR_NODE, FOLLOWS) for n in range(3)]
+    server = Server(monkeypatch, [*nodes, node("hollow")])
+    assert pod_ranges.shortage(CONFIG) is None
+    server.nodes.append(node("kubelet", "10.250.0.0/24"))
+    assert pod_ranges.shortage(CONFIG) == {"taken": 4, "capacity": 5}
+    pod_ranges.add(CONFIG, "10.245.0.0/23")
+    assert pod_ranges.shortage(CONFIG) is None
+    listed = [(str(each.network), each.nodes, each.capacity) for each in pod_ranges.listed(CONFIG)]
+    assert listed == [("10.244.0.0/22", 3, 4), ("10.250.0.0/24", 1, 1), ("10.245.0.0/23", 0, 2)]
+
+
+def test_an_edited_annotation_gives_only_valid_ranges_that_do_not_overlap() -> None:
+    text, warnings = "10.0.0.0/7,10.2.0.1/23,10.3.0.0/+23,x,10.244.1.0/24,10.9.0.0/16", list[str]()
+    added = added_ranges({"metadata": {"annotations": {ANNOTATION: text}}}, warnings.append)
+    assert added == (IPv4Network("10.244.1.0/24"), IPv4Network("10.9.0.0/16")) and len(warnings) == 4
+    assert combined("10.244.0.0/16", added) == "10.9.0.0/16,10.244.0.0/16"
