@@ -23,3 +23,17 @@ def test_failover_shows_the_gap(tmp_path: Path) -> None:
         roles = {row["process"].split()[0] for row in result["processes"]}
         assert roles == {"agent", "controllers", "server", "this"}
         assert made.ok("get", "namespaces", "-l", "knarr.dev/load", "-o", "name") == ""
+
+
+def test_nodes_of_the_agents_profile_hold_its_watches_and_get_pod_ranges(tmp_path: Path) -> None:
+    scenario = tmp_path / "ranges.py"
+    scenario.write_text(
+        "async def steps(load):\n"
+        "    assert len({node.spec.podCIDR for node in await load.client.list('nodes', labels='knarr.dev/load')}) == 2"
+    )
+    with cluster(tmp_path, "127.0.0.30") as made:
+        command = (KNARR, "load", scenario, "--kubeconfig", made.kubeconfig, "--nodes", "2", "--profile", "agent")
+        done = run(*command, "-o", "json")
+        assert done.out and not done.err.count("AssertionError"), done.err
+        assert json.loads(done.out)["watching"] == 22
+        assert "fixed number of watches" in run(*command, "--watches", "3").err
