@@ -21,9 +21,9 @@ from knarr.client.kubeconfig import nearest
 from knarr.client.own_files import Fields, FileError
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
+from knarr.load.nodes import AGENT_WATCHES
 from knarr.load.reading import read
 from knarr.values import duration_seconds
-from knarr.load.nodes import AGENT_WATCHES
 
 if TYPE_CHECKING:
     from knarr.load.script import Load
