@@ -105,10 +105,13 @@ class Arrivals:
             for address in [address for address in list(self.sent) if address in data]:
                 self.seconds.append(time.monotonic() - self.sent.pop(address))
 
-    def take_p99_ms(self) -> float:
-        """Raises Unavailable if an address has not arrived."""
-        if self.sent:
-            raise Unavailable(f"{socket.inet_ntoa(next(iter(self.sent)))} has not reached the kernel")
+    async def take_p99_ms(self, side: str) -> float:
+        """Waits for all addresses. Raises Unavailable if one does not arrive."""
+        deadline = time.monotonic() + SETTLE_SECONDS_MAX
+        while missing := list(self.sent):
+            if time.monotonic() > deadline:
+                raise Unavailable(f"{side}: {socket.inet_ntoa(missing[0])} has not reached the kernel")
+            await asyncio.sleep(1)
         seconds, self.seconds = sorted(self.seconds), []
         return seconds[int(len(seconds) * 0.99)] * 1000
 
@@ -208,7 +211,7 @@ async def phase(label: str, pids: Mapping[str, int], step: Step | None = None, r
         await asyncio.sleep(began + (number + 1) / rate - time.monotonic())
     seconds = time.monotonic() - began
     shares = {name: 100 * (cpu_seconds(pid) - before[name]) / seconds for name, pid in pids.items()}
-    print(f"{label}: {shares}", file=sys.stderr, flush=True)
+    print(f"measured: {label}: {shares}", file=sys.stderr, flush=True)
     return Figure(label, "% of a core", shares)
 
 
@@ -225,8 +228,8 @@ async def run(kubeconfig: Path, nodes: int, pids: Mapping[str, int], arrivals: M
         figures.append(await phase(f"also {services:,} Services, idle", pids))
         for verb, step in (("replaced", crowd.replace_endpoint), ("added", crowd.add_endpoint)):
             figures.append(await phase(f"{RATE} endpoints are {verb} each second", pids, step, RATE))
+            delays = {name: await each.take_p99_ms(name) for name, each in arrivals.items()}
             await settle(pids)
-            delays = {name: each.take_p99_ms() for name, each in arrivals.items()}
             figures.append(Figure(f"from the request until it is {verb} in the kernel, 99th percentile", "ms", delays))
         await fill(crowd.add_pod, pods, agent)
         await crowd.add_policy()
