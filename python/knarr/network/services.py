@@ -9,7 +9,16 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network, parse_port, parse_protocol
+from knarr.network.values import (
+    CANONICAL_IPV4,
+    Warn,
+    ignore,
+    parse_address,
+    parse_each,
+    parse_network,
+    parse_port,
+    parse_protocol,
+)
 
 Object = dict[str, Any]
 Key = tuple[str, str]
@@ -180,6 +189,8 @@ def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
         return Slice(meta["namespace"], meta["name"], service, family)
 
     def address_of(text: str) -> str:
+        if family == 4 and CANONICAL_IPV4.fullmatch(text):
+            return text
         address = parse_address(text)
         if address.version != family:
             raise ValueError(f"{text!r} is not an IPv{family} address")

@@ -17,6 +17,9 @@ Warn = Callable[[str], None]
 """Receives a message for each part of an object that cannot be used."""
 
 LEADING_ZEROS = re.compile(r"(?<![^.:/])0+(?=[0-9a-fA-F])")
+OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+CANONICAL_IPV4 = re.compile(rf"{OCTET}(?:\.{OCTET}){{3}}")
+"""Such a text needs no parsing, which takes ten times as long."""
 MAPPED_PREFIX_BITS = 96
 PORT_MAX = 65535
 

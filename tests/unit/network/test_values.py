@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from knarr.network.services import SOURCE_RANGES_ANNOTATION, service_of
-from knarr.network.values import ignore, parse_address, parse_each, parse_network
+from knarr.network.values import CANONICAL_IPV4, ignore, parse_address, parse_each, parse_network
 
 
 @pytest.mark.parametrize(
@@ -54,3 +54,10 @@ def test_the_source_ranges_annotation_restricts_a_load_balancer(
         }
     )
     assert (service.sources if service.guarded else None) == allowed
+
+
+def test_exactly_the_canonical_ipv4_addresses_skip_the_parser() -> None:
+    octets = [*map(str, range(300)), "00", "01", "", "1\n", "\N{ARABIC-INDIC DIGIT ONE}", "1.1"]
+    for text in (form.format(octet) for form in ("{}.0.0.1", "10.0.0.{}") for octet in octets):
+        canonical = [str(each) for each in parse_each(parse_address, [text], ignore)] == [text]
+        assert bool(CANONICAL_IPV4.fullmatch(text)) == canonical, text
