@@ -3,13 +3,17 @@ server without controllers, so that each test sets the statuses of pods and budg
 
 from __future__ import annotations
 
+import json
+import ssl
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPSConnection
 from typing import Any
 
 import pytest
 from knarr import Client, Cluster
 from knarr.client import ApiError, TooManyRequests
-from knarr.client.errors import Forbidden, NotFound
+from knarr.client.errors import Forbidden, NotFound, of_status
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.sdk.sync import SyncClient
 
@@ -66,12 +70,21 @@ def test_an_eviction_takes_one_off_the_budget(client: SyncClient) -> None:
     assert client.get("pod", "b").status.phase == "Running"
 
 
-def test_a_budget_that_nobody_has_looked_at_allows_nothing(client: SyncClient) -> None:
+def test_a_budget_that_nobody_has_looked_at_allows_nothing(cluster: Cluster, client: SyncClient) -> None:
+    """With a plain request, because knarr's client would obey Retry-After five times."""
     pod(client, "a")
     budget(client, disruptionsAllowed=1, observedGeneration=0)
-    with pytest.raises(TooManyRequests, match=REFUSED) as refused:
-        client.evict("a")
-    assert causes(refused.value) == ["The disruption budget b is still being processed by the server."]
+    pki, server = cluster.kubeconfig.parent / "pki", load_kubeconfig(cluster.kubeconfig).servers[0]
+    context = ssl.create_default_context(cafile=pki / "ca.crt")
+    context.load_cert_chain(pki / "admin.crt", pki / "admin.key")
+    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "a"}})
+    with closing(HTTPSConnection(server.removeprefix("https://"), context=context)) as connection:
+        path = "/api/v1/namespaces/default/pods/a/eviction"
+        connection.request("POST", path, eviction, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        error = of_status(json.load(response))
+    assert (response.status, response.headers["Retry-After"], error.message) == (429, "10", REFUSED)
+    assert causes(error) == ["The disruption budget b is still being processed by the server."]
 
 
 @pytest.mark.parametrize(
