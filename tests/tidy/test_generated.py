@@ -38,5 +38,5 @@ def test_what_nobody_answers_is_refused(monkeypatch: pytest.MonkeyPatch, capsys:
 
 
 def test_a_source_that_says_it_otherwise_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(gen_endpoints, "SERVE", committed.ROOT / "Cargo.toml")
+    monkeypatch.setattr(gen_endpoints, "HEALTH", committed.ROOT / "Cargo.toml")
     assert gen_endpoints.run(check=True) == 2

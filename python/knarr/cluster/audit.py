@@ -1,11 +1,10 @@
-"""The flags `--audit-...`: their checks, and the backends in `knarr status`."""
+"""The flags `--audit-...`: their checks, and what they mean for the API server."""
 
 from __future__ import annotations
 
-import json
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from knarr.cluster import security
 from knarr.cluster.refusal import Refusal
@@ -17,7 +16,6 @@ if TYPE_CHECKING:
 
 _LIMITS: Final = {"audit_log_maxsize": 1 << 20, "audit_log_maxbackup": 1 << 20, "audit_log_maxage": 36_500}
 _DEFAULT_MEGABYTES: Final = 100  # also for 0, as in kube-apiserver
-_HINTS: Final = {"log": "free some space there, or correct its permissions", "webhook": "check that server"}
 
 
 def check(config: Config) -> None:
@@ -72,27 +70,3 @@ def options(config: Config) -> AuditOptions | None:
         size = (config.audit_log_maxsize or _DEFAULT_MEGABYTES) << 20
         log = LogFile(Path(config.audit_log_path), size, config.audit_log_maxbackup, config.audit_log_maxage)
     return AuditOptions(files["audit_policy_file"], log, files.get("audit_webhook_config_file", ""))
-
-
-def backends(config: Config) -> list[dict[str, Any]]:
-    """The state of this master's backends; empty if its server does not respond."""
-    from knarr.cluster.health import get
-
-    response = get(config, "/knarr/v1/audit") if config.audit_policy_file else None
-    return list(json.loads(response)["backends"]) if response else []
-
-
-def lines(found: list[dict[str, Any]]) -> list[str]:
-    def line(each: dict[str, Any]) -> str:
-        failing = f": {each['error']}" if each["error"] else ""
-        return f"audit       {each['destination']} ({each['events']} events, {each['lost']} lost){failing}"
-
-    return [line(each) for each in found]
-
-
-def problem(found: list[dict[str, Any]]) -> Refusal | None:
-    for each in found:
-        if each["error"]:
-            message = f"audit events cannot be delivered to {each['destination']}: {each['error']}"
-            return Refusal(message, f"{_HINTS[each['name']]}; events are lost once their queue is full")
-    return None

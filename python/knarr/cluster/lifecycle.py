@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import audit, notify, stores, systemd
+from knarr.cluster import audit_status, notify, stores, systemd
 from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, load, remembered, write_private
 from knarr.cluster.paths import Paths
@@ -467,7 +467,7 @@ def status(config: Config) -> dict[str, Any]:
         "members": members.get("members", []),
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
-        "audit": audit.backends(config),
+        "audit": audit_status.backends(config),
         "encryption": json.loads(get(config, encryption.PATH) or b"{}") if config.master and ready else {},
         "security": security_status.compare(config, members.get("members", [])),
         "login": login_status.status(config),
@@ -510,7 +510,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
         )
     return (
         security_status.problem(found["security"])
-        or audit.problem(found["audit"])
+        or audit_status.problem(found["audit"])
         or encryption.status_problem(found["encryption"])
         or backup_status.problem(found["backups"])
         or login_status.problem(found["login"])

@@ -1,4 +1,4 @@
-//! Notes the responses of the gateway, and those of the scheduler's bindings, which pass no handler.
+//! Connects the gateway to the audit log: its responses, and the scheduler's bindings, which pass no handler.
 
 use std::sync::Arc;
 
@@ -9,12 +9,24 @@ use knarr_base::{BoxFuture, Term, User};
 use knarr_machinery::{Received, Status};
 use knarr_value::Value;
 
-use super::{Trail, within};
+use crate::audit::policy::Policy;
+use crate::audit::queue::Queue;
+use crate::audit::{Audit, Trail, within};
 use crate::connections::StreamGuard;
 use crate::gateway::Gateway;
 use crate::reply::Reply;
 
 impl Gateway {
+    /// Audits all requests from now on. Returns None if that has been done before.
+    pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
+        let types = self.machinery.types().clone();
+        let audit = Arc::new(Audit::new(policy, queues, self.authorizer.clone(), types, self.clock.clone()));
+        self.audit.set(audit.clone()).ok()?;
+        let shown = audit.clone();
+        self.metrics.add_source(Box::new(move |out| shown.metrics(out)));
+        Some(audit)
+    }
+
     /// If the response is a stream, the request is complete when that ends.
     pub(crate) async fn audit_response(&self, trail: Arc<Trail>, user: &str, response: &mut Reply) {
         let code = response.status().as_u16();

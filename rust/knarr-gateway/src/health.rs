@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use knarr_metrics::{Family, head, process, sample};
 use parking_lot::RwLock;
 
-use crate::metrics;
 use crate::query::Query;
-use crate::reply::{Reply, text};
+use crate::reply::{self, Reply, text};
 
 /// Named readiness checks, which parts of the server set. The server is alive if it responds.
 pub struct Health {
@@ -44,7 +43,7 @@ impl Health {
     /// serves, which is kube-apiserver's check `etcd`.
     pub fn answer(&self, path: &str, query: &Query<'_>, store: bool) -> Option<Reply> {
         if path == "/metrics/slis" {
-            return Some(metrics::response(self.slis()));
+            return Some(reply::metrics(self.slis()));
         }
         let (endpoint, name) = path.trim_matches('/').split_once('/').unwrap_or((path.trim_matches('/'), ""));
         if !matches!(endpoint, "livez" | "readyz" | "healthz") {

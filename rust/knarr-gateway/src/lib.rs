@@ -15,6 +15,7 @@ mod access;
 mod account;
 pub mod aggregator;
 pub mod audit;
+mod auditing;
 pub mod authn;
 mod body;
 mod clients;

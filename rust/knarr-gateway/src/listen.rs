@@ -109,7 +109,9 @@ pub async fn serve(
     grace: Duration,
 ) {
     let all = Connections::default();
-    let sweeping = tokio::spawn(severable::sweep(all.clone(), [tls.changes(), revocations.changes()]));
+    let swept = all.clone();
+    let tethers = move || swept.list().iter().map(|connection| connection.tether.clone()).collect::<Vec<_>>();
+    let sweeping = tokio::spawn(severable::sweep(tethers, [tls.changes(), revocations.changes()]));
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {

@@ -6,14 +6,9 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::{Equivalent, HashMap};
-use http::HeaderValue;
-use knarr_machinery::Status;
 pub use knarr_metrics::head;
 use knarr_metrics::{Histogram, process, sample};
 use parking_lot::RwLock;
-
-use crate::body::ReplyBody;
-use crate::reply::{self, Reply, reply};
 
 /// The upper bounds of the buckets in seconds: kube-apiserver's, and four finer ones up to 10 ms.
 const BUCKETS: [f64; 27] = [
@@ -207,33 +202,12 @@ impl Metrics {
     }
 }
 
-/// Marks a response to a request that the server ended to protect itself.
-#[derive(Clone, Copy)]
-struct Terminated;
-
-/// The response for a request that the gateway itself rejects. A 429 or 504 counts as a termination, unlike those of
-/// a handler: an eviction that a budget blocks also gets 429.
-pub(crate) fn rejection(status: &Status) -> Reply {
-    let mut response = reply::status(status);
-    if matches!(response.status().as_u16(), 429 | 504) {
-        response.extensions_mut().insert(Terminated);
-    }
-    response
-}
-
-pub(crate) fn is_terminated(response: &Reply) -> bool {
-    response.extensions().get::<Terminated>().is_some()
-}
-
-/// A response with metrics.
-pub(crate) fn response(text: String) -> Reply {
-    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    reply(200, content_type, ReplyBody::whole(vec![text.into()]))
-}
-
 #[cfg(test)]
 mod tests {
+    use knarr_machinery::Status;
+
     use super::*;
+    use crate::reply::{self, is_terminated, rejection};
 
     #[test]
     fn requests_are_counted_by_resource_and_code() {

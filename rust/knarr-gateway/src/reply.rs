@@ -105,3 +105,27 @@ pub fn warnings(reply: &mut Reply, warnings: &[String]) {
 pub(crate) fn failure(code: u16, message: String) -> Status {
     Status { code, success: false, reason: "".into(), message, details: None, continue_token: String::new() }
 }
+
+/// Marks a response to a request that the server ended to protect itself.
+#[derive(Clone, Copy)]
+struct Terminated;
+
+/// The response for a request that the gateway itself rejects. A 429 or 504 counts as a termination, unlike those of
+/// a handler: an eviction that a budget blocks also gets 429.
+pub(crate) fn rejection(reason: &Status) -> Reply {
+    let mut response = status(reason);
+    if matches!(response.status().as_u16(), 429 | 504) {
+        response.extensions_mut().insert(Terminated);
+    }
+    response
+}
+
+pub(crate) fn is_terminated(response: &Reply) -> bool {
+    response.extensions().get::<Terminated>().is_some()
+}
+
+/// A response with metrics.
+pub(crate) fn metrics(text: String) -> Reply {
+    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    reply(200, content_type, ReplyBody::whole(vec![text.into()]))
+}

@@ -35,7 +35,7 @@ use crate::leadership;
 use crate::listen::{Peer, PeerCertificate};
 use crate::log;
 use crate::messages;
-use crate::metrics::{self, Labels};
+use crate::metrics::Labels;
 use crate::negotiate;
 use crate::offload;
 use crate::proxy;
@@ -97,7 +97,7 @@ impl Gateway {
             parts.headers.insert(&AUDIT_ID, audit_id.clone());
         }
         let mut answer = match self.admit(&peer, &parts, &info, identified, trail.as_deref()).await {
-            Err(refused) => metrics::rejection(&refused),
+            Err(refused) => reply::rejection(&refused),
             Ok((user, client)) => {
                 let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
                 audit::within(trail.clone(), pin!(self.within_bounds(&call, body, upgrade))).await
@@ -149,7 +149,7 @@ impl Gateway {
             scope,
             code,
         };
-        self.metrics.request(labels, took, metrics::is_terminated(response));
+        self.metrics.request(labels, took, reply::is_terminated(response));
     }
 
     /// Authorization uses this member's own state. A refusal counts only if that state is current, because another
@@ -283,7 +283,7 @@ impl Gateway {
         // Boxed because it is large and would be copied with everything around it.
         let mut work = Box::pin(self.with_seat(call, body, upgrade, long_running));
         let answered = self.in_time(limit, in_turns(account(&call.client), work.as_mut())).await;
-        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| metrics::rejection(&status))
+        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| reply::rejection(&status))
     }
 
     /// Applies the user's limits and flow control to the route.
@@ -405,7 +405,7 @@ impl Gateway {
             }
             // A cold route adds what only its owner knows.
             if path == "/metrics" && self.cold.find("GET", call.info).is_err() {
-                return metrics::response(self.metrics_text());
+                return reply::metrics(self.metrics_text());
             }
         }
         match self.cold.find(call.parts.method.as_str(), call.info) {

@@ -16,7 +16,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, watch};
 
 use crate::authn::revocation::Credential;
-use crate::connections::Connections;
 
 /// The time between the two steps.
 const GRACE: Duration = Duration::from_secs(1);
@@ -67,7 +66,7 @@ impl Tether {
 }
 
 /// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
-pub async fn sweep(all: Connections, mut changes: [watch::Receiver<()>; 2]) {
+pub async fn sweep(tethers: impl Fn() -> Vec<Arc<Tether>>, mut changes: [watch::Receiver<()>; 2]) {
     let [authorities, revocations] = &mut changes;
     loop {
         let changed = tokio::select! {
@@ -78,7 +77,7 @@ pub async fn sweep(all: Connections, mut changes: [watch::Receiver<()>; 2]) {
             return;
         }
         loop {
-            let ending = all.list().iter().filter(|connection| connection.tether.check()).count();
+            let ending = tethers().iter().filter(|tether| tether.check()).count();
             // Also without any, so that a thousand joins do not cause a thousand sweeps.
             tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
             if ending == 0 {

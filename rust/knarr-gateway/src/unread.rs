@@ -9,8 +9,7 @@ use std::time::Duration;
 use knarr_machinery::Status;
 
 use crate::body::{Held, ReplyBody};
-use crate::metrics;
-use crate::reply::Reply;
+use crate::reply::{self, Reply};
 use crate::shares::{Reservation, Shares};
 
 /// Smaller responses are not counted, because the buffers of their connections need as much.
@@ -44,7 +43,7 @@ impl Unread {
         match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
             Some(room) => self.counted(reply, room),
             None if mutating => {
-                metrics::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
+                reply::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
             }
             None => self.too_many(),
         }
@@ -92,6 +91,6 @@ impl Unread {
             "the limit of unread responses is reached: {} bytes for one user, {all} for all",
             all / SHARES as usize
         );
-        metrics::rejection(&Status::too_many_requests(message, 1))
+        reply::rejection(&Status::too_many_requests(message, 1))
     }
 }

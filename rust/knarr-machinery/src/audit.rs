@@ -3,20 +3,9 @@
 use knarr_admission::Webhook;
 use knarr_value::{Value, json, value};
 
+use crate::hooks::Received;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-
-/// The decoded body of a request.
-#[derive(Clone, Copy, Debug)]
-pub enum Received<'a> {
-    /// With its defaults. It may lack apiVersion and kind.
-    Object {
-        api_version: &'a str,
-        kind: &'a str,
-        object: &'a Value,
-    },
-    Patch(&'a Value),
-}
 
 impl Machinery {
     /// Whether the current request is audited. If not, notes about it are dropped.

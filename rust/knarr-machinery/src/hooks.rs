@@ -9,10 +9,21 @@ use knarr_base::{BoxFuture, User};
 use knarr_schema::{FieldError, HookSteps};
 use knarr_value::{Str, Value};
 
-use crate::audit::Received;
 use crate::registry::KindEntry;
 use crate::request::{Request, Verb};
 use crate::status::Status;
+
+/// The decoded body of a request.
+#[derive(Clone, Copy, Debug)]
+pub enum Received<'a> {
+    /// With its defaults. It may lack apiVersion and kind.
+    Object {
+        api_version: &'a str,
+        kind: &'a str,
+        object: &'a Value,
+    },
+    Patch(&'a Value),
+}
 
 /// A call of one hook, which must be a pure function of this.
 #[derive(Clone, Debug)]

@@ -30,8 +30,7 @@ mod verbs;
 mod write;
 mod written;
 
-pub use audit::Received;
-pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Webhooks};
+pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Received, Webhooks};
 pub use machinery::{Machinery, Parts};
 pub use registry::{KindEntry, Registry};
 pub use request::{Accept, Api, Encoding, FieldValidation, Form, Options, Preconditions, Request, Response, Verb};

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit, backup_status, encryption, lifecycle, login_status, security_status
+from knarr.cluster import audit_status, backup_status, encryption, lifecycle, login_status, security_status
 from knarr.cluster.config import load
 from knarr.cluster.rotation_state import RETIRED
 
@@ -38,7 +38,7 @@ def text(found: dict[str, Any]) -> str:
         f"server      {found['server']} ({'ready' if found['ready'] else 'not ready'})",
         *masters(found),
         *store(found),
-        *audit.lines(found["audit"]),
+        *audit_status.lines(found["audit"]),
         *security_status.lines(found["security"]),
         *encryption.status_lines(found["encryption"]),
         *login_status.lines(found["login"]),

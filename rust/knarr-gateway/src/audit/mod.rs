@@ -14,7 +14,6 @@ mod bodies;
 mod event;
 pub mod policy;
 pub mod queue;
-mod responses;
 mod trail;
 
 use std::fmt::Write as _;
@@ -27,7 +26,6 @@ use knarr_base::{Clock, User, WallTime};
 use knarr_machinery::{Request, Response};
 use knarr_value::types::TypeTable;
 
-use crate::gateway::Gateway;
 use crate::ids::RequestIds;
 use crate::metrics::head;
 use crate::request_info::RequestInfo;
@@ -85,25 +83,17 @@ pub struct Audit {
     ids: RequestIds,
 }
 
-impl Gateway {
-    /// Audits all requests from now on. Returns None if that has been done before.
-    pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
-        let audit = Arc::new(Audit {
-            policy,
-            queues,
-            authorizer: self.authorizer.clone(),
-            types: self.machinery.types().clone(),
-            clock: self.clock.clone(),
-            ids: RequestIds::new(),
-        });
-        self.audit.set(audit.clone()).ok()?;
-        let shown = audit.clone();
-        self.metrics.add_source(Box::new(move |out| shown.metrics(out)));
-        Some(audit)
-    }
-}
-
 impl Audit {
+    pub(crate) fn new(
+        policy: Policy,
+        queues: Vec<Arc<Queue>>,
+        authorizer: Arc<Authorizer>,
+        types: Arc<TypeTable>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { policy, queues, authorizer, types, clock, ids: RequestIds::new() }
+    }
+
     /// Begins the trail of a request for the machinery that comes from within the process. None: it is not audited.
     pub fn begin_call(self: &Arc<Self>, request: &Request, allowed: bool) -> Option<Arc<Trail>> {
         let attributes = Attributes { verb: request.verb.as_str(), target: access::target(request, None) };
@@ -126,7 +116,7 @@ impl Audit {
         Some(trail)
     }
 
-    fn metrics(&self, out: &mut String) {
+    pub(crate) fn metrics(&self, out: &mut String) {
         // Writing to a String cannot fail.
         let events = self.queues.first().map_or(0, |queue| queue.counts().events);
         head(out, "apiserver_audit_event_total", "counter", "Audit events generated.");
