@@ -26,10 +26,13 @@ TOKEN = "/var/run/secrets/kubernetes.io/serviceaccount/token"
 
 
 def pod() -> str:
-    mounts = [{"name": "kubectl", "mountPath": "/kubectl"}]
+    # The host's libraries too, because conda-forge's kubectl is linked dynamically.
+    paths = {"kubectl": Path(shutil.which(KUBECTL)), "lib": Path("/lib"), "lib64": Path("/lib64")}
+    paths = {name: path.resolve() for name, path in paths.items() if path.exists()}
+    mounts = [{"name": name, "mountPath": f"/{name}", "readOnly": True} for name in paths]
     container = {"name": "c", "image": "knarr.dev/busybox:1", "command": ["sh", "-c", SCRIPT], "volumeMounts": mounts}
     container["resources"] = {"requests": {"cpu": "1"}}  # so that a busy machine does not starve it
-    volumes = [{"name": "kubectl", "hostPath": {"path": str(Path(shutil.which(KUBECTL)).resolve())}}]
+    volumes = [{"name": name, "hostPath": {"path": str(path)}} for name, path in paths.items()]
     spec = {"nodeName": "second", "terminationGracePeriodSeconds": 0, "containers": [container], "volumes": volumes}
     return json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "client"}, "spec": spec})
 
