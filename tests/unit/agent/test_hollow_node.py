@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
@@ -269,3 +270,20 @@ async def test_extended_resources_in_the_capacity_become_allocatable(tmp_path: P
                 return {name: value for name, value in found.items() if "/" in name}
 
             await node.api.until(lambda extended=extended: offered() == extended)
+
+
+async def test_a_late_response_does_not_replace_a_newer_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with TestNode(tmp_path, "hollow") as node:
+        assert node.agent is not None
+        status, patch = node.agent.node, node.agent._client.patch
+
+        async def overtaken(*arguments: Any, **options: Any) -> dict[str, Any]:
+            response = await patch(*arguments, **options)
+            there = node.api.get("nodes", NODE) or {}
+            node.api.put("nodes", {**there, "metadata": {**there["metadata"], "labels": {"disk": "fast"}}})
+            await node.api.until(lambda: status.node["metadata"]["labels"] == {"disk": "fast"})
+            return response
+
+        monkeypatch.setattr(node.agent._client, "patch", overtaken)
+        await status.report_problem()
+        assert status.node["metadata"]["labels"] == {"disk": "fast"}

@@ -12,7 +12,7 @@ import logging
 import platform
 import socket
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -193,6 +193,13 @@ class NodeStatus:
             self.node = node
             self._deleted = False
 
+    async def _adopt(self, write: Awaitable[dict[str, Any]]) -> None:
+        """Keep the response of a write, unless a later revision was seen while it was on its way."""
+        before = self.node
+        response = await write
+        if self.node is before or revision(response) >= revision(self.node):
+            self.node = response
+
     def gone(self) -> None:
         """Somebody deleted the object. It returns when the agent restarts or somebody creates it."""
         if not self._deleted:
@@ -275,7 +282,7 @@ class NodeStatus:
         """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
         name, body = self._config.node_name, {"status": {"conditions": self._conditions("", heartbeat=False)}}
         try:
-            self.node = await self._client.patch(NODES, name, body, type="strategic", subresource="status")
+            await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
         except ApiError as error:
             log.warning("could not update the node status: error=%s", error)
 
@@ -394,7 +401,7 @@ class NodeStatus:
             return
         if patch or more:
             name, body = self._config.node_name, {"status": patch, **more}
-            self.node = await self._client.patch(NODES, name, body, type="strategic", subresource="status")
+            await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
         self._seen(status)
 
     @property
