@@ -371,6 +371,9 @@ class Gateway:
     def set_ready(self, name: str, passed: bool) -> None:
         """Set a named check of /readyz."""
 
+    def set_live(self, name: str, passed: bool) -> None:
+        """Set a named check of /livez and /readyz."""
+
     def leads(self, known: int, seconds: float) -> int:
         """The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, or
         after `seconds` or a `stop`."""
@@ -630,6 +633,9 @@ class Forwarder:
     def set_masters(self, masters: Sequence[str]) -> None:
         """Set the current masters, each as ADDRESS:PORT. Raises ValueError."""
 
+    def set_serving(self, masters: Sequence[str]) -> None:
+        """Set those that the cluster lists as serving. Nodes spread over these. Raises ValueError."""
+
     def chosen(self) -> str | None:
         """The master for new connections; None while no master responds."""
 
@@ -730,7 +736,8 @@ seconds it took, revision or 0, and for a failure its code (0: no response) and 
 @final
 class HollowNodes:
     """Hollow nodes, which run no containers. `$N` in any text stands for the node's number. labels: for Leases, in
-    JSON. watches: paths that each node watches in addition to its pods."""
+    JSON. watches: paths that each node watches in addition to its pods. listed: these begin without the existing
+    objects, once all nodes of an `add` are registered."""
 
     def __new__(
         cls,
@@ -742,6 +749,7 @@ class HollowNodes:
         pod_start: float,
         watches: Sequence[str],
         connections: int,
+        listed: bool = False,
     ) -> HollowNodes: ...
     def add(self, on: _On, node: str, first: int, count: int) -> Any:
         """Register `count` nodes, starting with a number. node: the object, in JSON."""

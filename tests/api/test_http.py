@@ -46,6 +46,12 @@ def test_the_probes_list_their_checks(target: Target) -> None:
     assert lines[-1] == "readyz check passed" and all(line.startswith("[+]") for line in lines[:-1]) and len(lines) > 1
 
 
+@pytest.mark.parametrize("endpoint", ["healthz", "livez", "readyz"])
+def test_single_checks_have_the_names_of_kube_apiserver(target: Target, endpoint: str) -> None:
+    for name in ("log", "etcd", "autoregister-completion", "poststarthook/crd-informer-synced"):
+        assert target.http("GET", f"/{endpoint}/{name}").body == b"ok"
+
+
 def test_metrics_are_prometheus_text_and_count_requests(target: Target) -> None:
     target.get("/api/v1/namespaces/default")
     text = target.http("GET", "/metrics").body.decode()

@@ -7,7 +7,6 @@ import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from importlib import resources
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +18,7 @@ from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
+from knarr.apiserver.health import HealthChecks
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
@@ -30,6 +30,7 @@ from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
 from knarr.kits import process_metrics
 from knarr.kits.log_settings import LogSettings
+from knarr.kits.package_files import package_file
 from knarr.kits.pem import blocks
 
 if TYPE_CHECKING:
@@ -118,6 +119,7 @@ class ApiServer:
         self.add_kinds(*kinds)
         self.gateway = _core.Gateway(self.machinery, **authn)
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
+        self._health = HealthChecks(self.gateway)
         self.thread_shares = ThreadShares()
         self._streams: Streams | None = None
         self._streams_lock, self._reload_lock = threading.Lock(), threading.Lock()
@@ -197,12 +199,15 @@ class ApiServer:
         A single master leads from the start, and listens once everything exists. One of several listens before anybody
         leads, because they need each other to start. Until then, /readyz reports that it cannot serve.
         """
+        self._health.start()
+        self._health.done("kinds")
         if options.audit is not None:
             self.audit_backends = audit.start(self, options.audit)
         self.leading = Leading(self, options)
         self.leading.look(0)
         self.definitions.look()
         self.aggregator.start()
+        self._health.done("aggregator")
         self.scheduler = self._scheduler(options.scheduler_config)
         pki = Path(options.pki_dir)
         for host in dict.fromkeys((options.address, "127.0.0.1")):
@@ -213,7 +218,9 @@ class ApiServer:
                 what = f"{host}:{options.port} cannot be opened: {error.strerror or error}"
                 raise OpenError(what, "choose another --port") from None
         self.leading.start()
+        self._health.done("leading")
         self.definitions.start()
+        self._health.done("definitions")
         if self.encryption is not None:
             self.encryption.start(self.local)
         log.info("serving on %s:%d", options.address, self.port)
@@ -246,6 +253,7 @@ class ApiServer:
         if self._streams is not None:
             self._streams.stop()
         self.gateway.stop()
+        self._health.stop()
         self.definitions.stop()
         self.aggregator.stop()
         if self.leading is not None:
@@ -410,4 +418,4 @@ def version() -> Object:
 
 def type_table() -> bytes:
     """The committed table of API types, in the core's format."""
-    return resources.files("knarr.api").joinpath("_tables", "types.json.zz").read_bytes()
+    return package_file("api/_tables/types.json.zz").read_bytes()

@@ -64,8 +64,8 @@ def forward(config: Config) -> _core.Forwarder:
     return made
 
 
-async def follow(config: Config, heard: Callable[[Sequence[str]], None]) -> None:
-    """Call `heard` with every new list of masters, until cancelled."""
+async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+    """Call `heard` with all known masters and with those that serve now, at every change, until cancelled."""
     from knarr.client import HttpClient, Informer, Resource, load_kubeconfig
     from knarr.client.informer import ObjectSink
 
@@ -76,10 +76,10 @@ async def follow(config: Config, heard: Callable[[Sequence[str]], None]) -> None
         if event == "DELETED" or not masters:
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
-            heard(remember(config, masters))
+            heard(remember(config, masters), masters)
         except OSError as error:
             log.warning("the list of masters could not be saved: error=%s", error)
-            heard(masters)
+            heard(masters, masters)
 
     async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
         sink = ObjectSink(changed)

@@ -47,6 +47,7 @@ AGENT_WATCHES: Final = (
     "/api/v1/namespaces",
     "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system",
     "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images",
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys",
     "/apis/networking.k8s.io/v1/networkpolicies",
 )
 """The same for knarr's agent, while the cluster has no NetworkPolicy and its pods name no ConfigMap or Secret."""
@@ -101,6 +102,7 @@ class HollowNodes:
             labels=json.dumps(self._labels),
             watches=paths,
             connections=self._connections,
+            listed=self._agent,
             **self._timing,
         )
         if clock.ahead():

@@ -105,8 +105,27 @@ impl Client {
     /// numbers use all servers evenly, also after one has failed.
     #[must_use]
     pub fn spread(&self, number: usize) -> Self {
+        self.with_servers(in_order_of(number, self.inner.pool.servers.clone()))
+    }
+
+    /// Whether it uses another server than its first.
+    pub fn has_failed_over(&self) -> bool {
+        self.inner.pool.has_failed_over()
+    }
+
+    /// Sends new requests to the first server again, if that responds to `check` with success. Returns whether it did.
+    pub async fn return_to_first(&self, check: &Call) -> bool {
+        let first = self.with_servers(self.inner.pool.servers[..1].to_vec());
+        let works = first.request(check).await.is_ok_and(|answer| answer.code < 300);
+        if works {
+            self.inner.pool.use_first();
+        }
+        works
+    }
+
+    fn with_servers(&self, servers: Vec<Server>) -> Self {
         let Inner { pool, credentials, headers, .. } = &*self.inner;
-        let pool = Arc::new(Pool::new(pool.dialer.clone(), in_order_of(number, pool.servers.clone())));
+        let pool = Arc::new(Pool::new(pool.dialer.clone(), servers));
         let (credentials, headers) = (credentials.clone(), headers.clone());
         Self { inner: Arc::new(Inner { pool, credentials, headers, warnings: Mutex::default() }) }
     }

@@ -101,6 +101,17 @@ impl Pool {
         }
     }
 
+    /// Whether another server than the first is in use.
+    pub fn has_failed_over(&self) -> bool {
+        self.current.load(Ordering::Relaxed) != 0
+    }
+
+    /// Uses the first server again. Running requests continue.
+    pub fn use_first(&self) {
+        self.current.store(0, Ordering::Relaxed);
+        self.renew();
+    }
+
     fn kept(&self) -> Option<Lease> {
         let mut many = self.many.lock();
         many.retain(|each| !each.sender.is_closed());

@@ -185,6 +185,11 @@ impl Connection {
         self.task.get_or_init(|| task);
     }
 
+    /// The anonymous connections of the same listener, without those that an address has too many of.
+    pub(crate) fn anonymous_neighbors(&self) -> usize {
+        self.all.0.lock().open[Rank::Anonymous as usize].len()
+    }
+
     pub(crate) fn is_authenticated(&self) -> bool {
         self.owner.get().is_some()
     }

@@ -1,9 +1,9 @@
 //! Connects a host to a working master: it accepts TCP connections on loopback and forwards their bytes unchanged.
 //!
 //! A kubeconfig can name only one server; on the hosts of a cluster it names this forwarder. All connections go to one
-//! chosen master. Once a second, a separate connection asks it for `/readyz`. The forwarder switches to another master
-//! if the chosen one is gone, if it is not ready while another is, or if it has been silent for five seconds. It then
-//! closes all connections, and the clients reconnect.
+//! chosen master. Once a second, or as seldom as a master of many nodes says, a separate connection asks it for
+//! `/readyz`. The forwarder switches to another master if the chosen one is gone, if it is not ready while another is,
+//! or if it has been silent for five seconds. It then closes all connections, and the clients reconnect.
 //!
 //! ```text
 //!            ready                                not ready, and another is
@@ -11,9 +11,11 @@
 //!            gone, silent, not a member any more
 //!   chosen ----------------------------------> another, or none until one answers
 //! ```
-//! A master prefers its own server whenever that is ready. Other hosts choose at random, which spreads the nodes over
-//! the masters.
+//! A master prefers its own server whenever that is ready. Every other host ranks the masters in a random order of its
+//! own, which spreads the nodes over them. When a master that it ranks higher is restarted or added, it moves there
+//! after a random delay, so that the connections even out again.
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,18 +28,22 @@ use http::header::HOST;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use ring::rand::{SecureRandom, SystemRandom};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::health::{POLL_FACTOR, POLL_FACTOR_MAX};
 use crate::log;
 
 /// Maximum number of concurrent connections; a node's agent has some dozens.
 const CONNECTIONS_MAX: usize = 4_096;
+
+/// A node returns to its usual master at a random time in this range, so that a restarted master gets its thousands of
+/// nodes one after another. In pauses of [`Patience`], which are seconds except in tests.
+pub const RETURN_SECONDS: (u64, u64) = (10, 60);
 
 /// The timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +74,9 @@ struct Shared {
     own: Option<SocketAddr>,
     patience: Patience,
     masters: watch::Sender<Vec<SocketAddr>>,
+    /// Those that serve now, as the cluster says. The others may have left it, and are used only after a failure.
+    serving: parking_lot::Mutex<Vec<SocketAddr>>,
+    ranks: RandomState,
     chosen: watch::Sender<Chosen>,
     /// A connection failed, so check the chosen master now.
     doubt: Notify,
@@ -95,6 +104,8 @@ impl Forwarder {
             own,
             patience,
             masters: watch::Sender::new(own.into_iter().collect()),
+            serving: parking_lot::Mutex::default(),
+            ranks: RandomState::new(),
             chosen: watch::Sender::new(Chosen::default()),
             doubt: Notify::new(),
         };
@@ -112,6 +123,11 @@ impl Forwarder {
                 differs
             });
         }
+    }
+
+    /// Sets the masters that the cluster lists as serving. Only these are switched to while the chosen one works.
+    pub fn set_serving(&self, masters: Vec<SocketAddr>) {
+        *self.shared.serving.lock() = masters;
     }
 
     /// The target of new connections; None while no master responds.
@@ -185,18 +201,35 @@ impl Shared {
         None
     }
 
-    /// All other masters: the own one first, the rest in random order.
+    /// Lower is better. It does not depend on which other masters exist, so a change moves only the nodes that must.
+    fn rank(&self, master: SocketAddr) -> (bool, u64) {
+        (Some(master) != self.own, self.ranks.hash_one(master))
+    }
+
+    /// All other masters, the best first.
     fn others(&self, but: Option<SocketAddr>) -> Vec<SocketAddr> {
         let mut found: Vec<SocketAddr> =
             self.masters.borrow().iter().copied().filter(|master| Some(*master) != but).collect();
-        let mut chance = vec![0u8; found.len()];
-        // Without random numbers, use the order of the list.
-        let _ = SystemRandom::new().fill(&mut chance);
-        for at in (1..found.len()).rev() {
-            found.swap(at, usize::from(chance[at]) % (at + 1));
-        }
-        found.sort_by_key(|master| Some(*master) != self.own);
+        found.sort_by_key(|master| self.rank(*master));
         found
+    }
+
+    /// The masters to try although `current` works. due: when the next try is, while there is a better one.
+    fn better(&self, current: SocketAddr, due: &mut Option<Instant>) -> Vec<SocketAddr> {
+        if let Some(own) = self.own {
+            return if own == current { Vec::new() } else { vec![own] };
+        }
+        let mut better = self.others(Some(current));
+        better.retain(|master| self.rank(*master) < self.rank(current) && self.serving.lock().contains(master));
+        let (first, last) = RETURN_SECONDS;
+        let pauses = || first as f64 + (RandomState::new().hash_one(0) % ((last - first) * 100)) as f64 / 100.0;
+        if better.is_empty()
+            || *due.get_or_insert_with(|| Instant::now() + self.patience.pause.mul_f64(pauses())) <= Instant::now()
+        {
+            *due = None;
+            return better;
+        }
+        Vec::new()
     }
 
     fn choose(&self, master: Option<SocketAddr>) {
@@ -249,6 +282,8 @@ impl Shared {
 struct Kept {
     master: SocketAddr,
     sender: SendRequest<Empty<Bytes>>,
+    /// The pauses between two requests that the master wants.
+    factor: u32,
 }
 
 impl Kept {
@@ -258,7 +293,7 @@ impl Kept {
         let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
         // It ends when the sender is dropped, or with an error that the next request reports.
         tokio::spawn(async move { drop(connection.await) });
-        Some(Self { master, sender })
+        Some(Self { master, sender, factor: 1 })
     }
 
     /// None: the connection broke.
@@ -267,6 +302,8 @@ impl Kept {
         self.sender.ready().await.ok()?;
         let answer = self.sender.send_request(request).await.ok()?;
         let ready = answer.status().is_success();
+        let factor = answer.headers().get(POLL_FACTOR).and_then(|value| value.to_str().ok()?.parse().ok());
+        self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
         answer.into_body().collect().await.ok()?;
         Some(if ready { Health::Ready } else { Health::NotReady })
     }
@@ -275,7 +312,7 @@ impl Kept {
 /// Checks the chosen master forever, and chooses another one when necessary.
 async fn follow(shared: &Shared) {
     let mut masters = shared.masters.subscribe();
-    let mut kept = None;
+    let (mut kept, mut due) = (None, None);
     loop {
         let current = shared.chosen.borrow().master;
         let listed = current.is_some_and(|master| masters.borrow_and_update().contains(&master));
@@ -285,10 +322,9 @@ async fn follow(shared: &Shared) {
             }
             _ => Health::Gone,
         };
-        let candidates = match health {
-            // Return to the own server once it is ready again.
-            Health::Ready => shared.own.into_iter().filter(|own| current != Some(*own)).collect(),
-            Health::NotReady | Health::Gone => shared.others(current.filter(|_| listed)),
+        let candidates = match current {
+            Some(current) if health == Health::Ready => shared.better(current, &mut due),
+            _ => shared.others(current.filter(|_| listed)),
         };
         match shared.ready_one(candidates).await {
             Some(next) => {
@@ -298,8 +334,10 @@ async fn follow(shared: &Shared) {
             None if health == Health::Gone => shared.choose(None),
             None => {}
         }
+        // A master's own controllers must not wait.
+        let factor = kept.as_ref().filter(|_| shared.own.is_none()).map_or(1, |kept| kept.factor);
         tokio::select! {
-            () = sleep(shared.patience.pause) => {}
+            () = sleep(shared.patience.pause * factor) => {}
             () = shared.doubt.notified() => sleep(shared.patience.pause / 20).await,
             // The sender lives as long as the forwarder.
             _ = masters.changed() => {}

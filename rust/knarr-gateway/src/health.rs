@@ -3,16 +3,39 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use http::HeaderName;
 use knarr_metrics::{Family, head, process, sample};
 use parking_lot::RwLock;
 
 use crate::query::Query;
 use crate::reply::{self, Reply, text};
 
-/// Named readiness checks, which parts of the server set. The server is alive if it responds.
+/// In a response of /readyz: how many of its usual pauses a forwarder should wait before it asks again.
+pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
+/// A node must leave a failed master well within the 40 s of its Lease.
+pub const POLL_FACTOR_MAX: u32 = 10;
+/// The checks that a master serves in one pause, until the factor reaches its maximum.
+const POLLS_MAX: usize = 200;
+
+/// Every node polls its master, on an anonymous connection. The more there are, the less often each should.
+pub fn slow_down(reply: &mut Reply, anonymous_connections: usize) {
+    let factor = (anonymous_connections / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
+    if factor > 1 {
+        reply.headers_mut().insert(POLL_FACTOR, factor.into());
+    }
+}
+
+/// Named checks, which parts of the server set.
 pub struct Health {
-    checks: RwLock<Vec<(String, bool)>>,
+    checks: RwLock<Vec<Check>>,
     results: Family<Results, 2>,
+}
+
+struct Check {
+    name: String,
+    passed: bool,
+    /// Whether /livez has it too.
+    live: bool,
 }
 
 /// Of one check of one endpoint.
@@ -32,16 +55,25 @@ impl Default for Health {
 impl Health {
     /// Sets a check of /readyz (and /healthz). A check does not exist before it is first set.
     pub fn set(&self, name: &str, passed: bool) {
+        self.put(Check { name: name.to_owned(), passed, live: false });
+    }
+
+    /// Sets a check of all three endpoints.
+    pub fn set_live(&self, name: &str, passed: bool) {
+        self.put(Check { name: name.to_owned(), passed, live: true });
+    }
+
+    fn put(&self, check: Check) {
         let mut checks = self.checks.write();
-        match checks.iter_mut().find(|(known, _)| known == name) {
-            Some(check) => check.1 = passed,
-            None => checks.push((name.to_owned(), passed)),
+        match checks.iter_mut().find(|known| known.name == check.name) {
+            Some(known) => *known = check,
+            None => checks.push(check),
         }
     }
 
-    /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: whether the store
-    /// serves, which is kube-apiserver's check `etcd`.
-    pub fn answer(&self, path: &str, query: &Query<'_>, store: bool) -> Option<Reply> {
+    /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: kube-apiserver's
+    /// check `etcd`; its argument says whether /livez asks.
+    pub fn answer(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         if path == "/metrics/slis" {
             return Some(reply::metrics(self.slis()));
         }
@@ -49,13 +81,12 @@ impl Health {
         if !matches!(endpoint, "livez" | "readyz" | "healthz") {
             return None;
         }
-        let mut checks = vec![("ping".to_owned(), true)];
-        if endpoint != "livez" {
-            checks.push(("etcd".to_owned(), store));
-            checks.extend(self.checks.read().iter().cloned());
-        }
+        let live = endpoint == "livez";
+        let mut checks = vec![("ping", true), ("etcd", store(live))];
+        let named = self.checks.read();
+        checks.extend(named.iter().filter(|check| check.live || !live).map(|check| (&*check.name, check.passed)));
         if !name.is_empty() {
-            let (_, passed) = checks.iter().find(|(known, _)| known == name)?;
+            let (_, passed) = checks.iter().find(|(known, _)| *known == name)?;
             return Some(if *passed {
                 text(200, "ok")
             } else {
@@ -63,29 +94,26 @@ impl Health {
             });
         }
         let verbose = query.flag("verbose");
-        let mut lines = String::new();
+        let is_excluded = |name: &str| query.all("exclude").any(|excluded| excluded == name);
         let mut healthy = true;
-        for (name, passed) in &checks {
-            if query.all("exclude").any(|excluded| excluded == name) {
-                lines.push_str(&format!("[+]{name} excluded: ok\n"));
-                continue;
-            }
+        for &(name, passed) in checks.iter().filter(|(name, _)| !is_excluded(name)) {
             self.results.with([name, endpoint], |results| {
-                results.last.store(*passed, Relaxed);
-                results.counts[usize::from(*passed)].fetch_add(1, Relaxed);
+                results.last.store(passed, Relaxed);
+                results.counts[usize::from(passed)].fetch_add(1, Relaxed);
             });
-            if *passed {
-                lines.push_str(&format!("[+]{name} ok\n"));
-            } else {
-                lines.push_str(&format!("[-]{name} failed: reason withheld\n"));
-                healthy = false;
-            }
+            healthy &= passed;
         }
-        Some(match (healthy, verbose) {
-            (true, false) => text(200, "ok"),
-            (true, true) => text(200, format!("{lines}{endpoint} check passed\n")),
-            (false, _) => text(500, format!("{lines}{endpoint} check failed\n")),
-        })
+        if healthy && !verbose {
+            return Some(text(200, "ok"));
+        }
+        let line = |&(name, passed): &(&str, bool)| match (is_excluded(name), passed) {
+            (true, _) => format!("[+]{name} excluded: ok\n"),
+            (false, true) => format!("[+]{name} ok\n"),
+            (false, false) => format!("[-]{name} failed: reason withheld\n"),
+        };
+        let lines: String = checks.iter().map(line).collect();
+        let (code, result) = if healthy { (200, "passed") } else { (500, "failed") };
+        Some(text(code, format!("{lines}{endpoint} check {result}\n")))
     }
 
     /// The results of the checks that clients have requested. Source: component-base `metrics/prometheus/slis`.
@@ -111,7 +139,28 @@ mod tests {
     use super::*;
 
     fn code(health: &Health, path: &str, query: &str) -> u16 {
-        health.answer(path, &Query::parse(query), true).map_or(0, |reply| reply.status().as_u16())
+        health.answer(path, &Query::parse(query), |_| true).map_or(0, |reply| reply.status().as_u16())
+    }
+
+    #[test]
+    fn many_nodes_are_told_to_poll_less_often() {
+        let factor = |connections| {
+            let mut reply = text(200, "ok");
+            slow_down(&mut reply, connections);
+            reply.headers().get(POLL_FACTOR).cloned()
+        };
+        assert_eq!([3, 200, 900, 50_000].map(factor), [None, Some(2.into()), Some(5.into()), Some(10.into())]);
+    }
+
+    #[test]
+    fn a_liveness_check_belongs_to_every_endpoint() {
+        let health = Health::default();
+        health.set_live("hook/one", false);
+        let codes = || ["/livez", "/readyz", "/healthz", "/livez/hook/one"].map(|path| code(&health, path, ""));
+        assert_eq!(codes(), [500; 4]);
+        assert_eq!(code(&health, "/livez", "exclude=hook/one"), 200);
+        health.set_live("hook/one", true);
+        assert_eq!(codes(), [200; 4]);
     }
 
     #[test]
@@ -129,7 +178,7 @@ mod tests {
         assert_eq!(code(&health, "/healthz/", ""), 200);
         assert_eq!(code(&health, "/metrics", ""), 0);
         let without_store =
-            |path: &str| health.answer(path, &Query::default(), false).map_or(0, |reply| reply.status().as_u16());
+            |path: &str| health.answer(path, &Query::default(), |live| live).map_or(0, |reply| reply.status().as_u16());
         assert_eq!(["/readyz", "/readyz/etcd", "/healthz", "/livez"].map(without_store), [500, 500, 500, 200]);
         let slis = health.slis();
         assert!(slis.contains("kubernetes_healthcheck{name=\"etcd\",type=\"readyz\"} 0\n"), "{slis}");

@@ -20,6 +20,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
+use knarr_store::KeySpace;
 
 use crate::account::{Account, in_turns};
 use crate::aggregator::proxy::Proxied;
@@ -31,6 +32,7 @@ use crate::cold::ColdRequest;
 use crate::connections::StreamGuard;
 use crate::duration;
 use crate::gateway::Gateway;
+use crate::health;
 use crate::leadership;
 use crate::listen::{Peer, PeerCertificate};
 use crate::log;
@@ -397,7 +399,10 @@ impl Gateway {
             if let Some(reply) = self.statics.answer(path, &call.info.query, &call.parts.headers) {
                 return reply;
             }
-            if let Some(reply) = self.health.answer(path, &call.info.query, self.machinery.store().standing().serves) {
+            if let Some(mut reply) = self.health.answer(path, &call.info.query, |live| self.store_is_healthy(live)) {
+                if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
+                    health::slow_down(&mut reply, peer.connection.anonymous_neighbors());
+                }
                 return reply;
             }
             if path == leadership::PATH {
@@ -427,6 +432,12 @@ impl Gateway {
                 reply::not_found(call.info.resource.as_ref().is_some_and(served))
             }
         }
+    }
+
+    /// A server without a leader is not ready. It is alive while it can read its own copy of the store.
+    fn store_is_healthy(&self, live: bool) -> bool {
+        let store = self.machinery.store();
+        if live { store.get(KeySpace::Cluster, b"/health", None).is_ok() } else { store.standing().serves }
     }
 
     async fn object(&self, call: &Call<'_>, kind: Arc<KindEntry>, found: &ResourcePath<'_>, body: Upload) -> Reply {

@@ -43,7 +43,7 @@ fn master(pki: &Pki) -> Master {
             }
             let health = health::Health::default();
             health.set("own", code == 200);
-            health.answer(request.uri().path(), &Default::default(), true).expect("a health path")
+            health.answer(request.uri().path(), &Default::default(), |_| true).expect("a health path")
         })
     });
     let served = listen::serve(
@@ -153,4 +153,20 @@ async fn the_own_server_comes_first_while_it_is_ready() {
     assert!(forwarder.chosen().is_some());
     masters[0].code.store(200, Ordering::Relaxed);
     until("the one that is ready", || forwarder.chosen() == Some(masters[0].address)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_returns_to_its_master_once_the_cluster_lists_it_again() {
+    let pki = Pki::new();
+    let masters = [master(&pki), master(&pki)];
+    let addresses = masters.each_ref().map(|master| master.address);
+    // On a busy machine a master may miss a check, so nothing but a working choice is assumed at first.
+    let nodes: Vec<Forwarder> = (0..40).map(|_| forwarder(&pki, None, &masters.each_ref()).0).collect();
+    let at = |master: usize| nodes.iter().filter(|node| node.chosen() == Some(addresses[master])).count();
+    masters[0].code.store(500, Ordering::Relaxed);
+    until("all are at the second", || at(1) == nodes.len()).await;
+    masters[0].code.store(200, Ordering::Relaxed);
+    nodes.iter().for_each(|node| node.set_serving(addresses.to_vec()));
+    // Fewer than 3 of 40 rank a master first once in a billion runs.
+    until("both have nodes", || at(0) >= 3 && at(1) >= 3).await;
 }

@@ -4,13 +4,14 @@
 //! One process holds half a million of these, so their state has to be small. The future that opens a watch is boxed,
 //! because it is many times larger than the one that reads.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use http::Method;
 use knarr_client::{Client, Stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::Template;
 use crate::sample::{Failure, Sample, Samples, call, revision_in};
@@ -76,12 +77,18 @@ pub struct Watch {
     pub figures: Arc<Figures>,
     /// Whether to record a sample each time it is opened.
     pub measured: bool,
+    /// The revision to begin after; 0: with the existing objects.
+    pub from: u64,
+    /// Notified when the client has chosen another server; the watch then resumes there.
+    pub moved: Option<Arc<Notify>>,
 }
 
 /// Receives the events of a watch.
 pub trait Listener: Send {
     /// The watch starts with all existing objects.
     fn anew(&mut self) {}
+    /// A watch begins: an incomplete event of the last one is void.
+    fn opened(&mut self) {}
     fn told(&mut self, _chunk: &[u8]) {}
 }
 
@@ -93,7 +100,7 @@ impl Listener for Nobody {}
 impl Watch {
     /// Keeps it open until dropped.
     pub async fn hold(self, mut listener: impl Listener) {
-        let mut revision = 0;
+        let mut revision = self.from;
         let mut pause = PAUSE_FIRST;
         loop {
             if revision == 0 {
@@ -102,13 +109,21 @@ impl Watch {
             match Box::pin(self.open(revision)).await {
                 Ok(mut stream) => {
                     let (_open, began) = (Open::new(&self.figures.watching), Instant::now());
-                    while let Ok(Some(chunk)) = stream.next().await {
+                    listener.opened();
+                    let mut moved = pin!(self.moved());
+                    let was_moved = loop {
+                        let chunk = tokio::select! {
+                            () = &mut moved => break true,
+                            chunk = stream.next() => chunk,
+                        };
+                        let Ok(Some(chunk)) = chunk else { break false };
                         let events = memchr::memchr_iter(b'\n', &chunk).count();
                         self.figures.changes.fetch_add(events as u64, Ordering::Relaxed);
-                        revision = revision_in(&chunk).max(revision);
+                        let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
+                        revision = revision_in(&chunk[..complete]).max(revision);
                         listener.told(&chunk);
-                    }
-                    if began.elapsed() > LIVED {
+                    };
+                    if was_moved || began.elapsed() > LIVED {
                         pause = PAUSE_FIRST;
                         continue;
                     }
@@ -119,6 +134,13 @@ impl Watch {
             }
             tokio::time::sleep(pause.mul_f64(1.0 + chance(1000) as f64 / 1000.0)).await;
             pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    async fn moved(&self) {
+        match &self.moved {
+            Some(moved) => moved.notified().await,
+            None => std::future::pending().await,
         }
     }
 
@@ -146,7 +168,7 @@ impl Watch {
 }
 
 /// A random number below `below`.
-fn chance(below: u64) -> u64 {
+pub(crate) fn chance(below: u64) -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0) % below
 }

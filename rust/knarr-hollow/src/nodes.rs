@@ -13,11 +13,11 @@ use http::{HeaderValue, Method};
 use knarr_base::WallTime;
 use knarr_client::{Call, Client};
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
-use crate::hold::{Figures, Nobody, Watch};
+use crate::hold::{Figures, Nobody, Watch, chance};
 use crate::pods::Pods;
 use crate::sample::{Failure, Sample, call, revision_in, send};
 
@@ -46,11 +46,47 @@ pub struct Plan {
     pub watches: Vec<Template>,
     /// The number of connections for all nodes.
     pub connections: usize,
+    /// Whether those other watches begin without the existing objects, as if the node had listed them long ago. They are
+    /// then opened once all nodes of an `add` are registered.
+    pub listed: bool,
+    /// After a failover, a node tries its first master again at a random time between these seconds.
+    pub return_seconds: (u64, u64),
+}
+
+/// What the nodes on one connection share.
+#[derive(Clone)]
+struct Connection {
+    client: Client,
+    moved: Arc<Notify>,
+    /// Whether a task waits to return to the first master.
+    returning: Arc<AtomicBool>,
+}
+
+impl Connection {
+    fn new(client: Client) -> Self {
+        Self { client, moved: Arc::default(), returning: Arc::default() }
+    }
+
+    /// After a failover, tries the first master again later, as an agent's forwarder does.
+    fn plan_return(&self, (first, last): (u64, u64)) {
+        if !self.client.has_failed_over() || self.returning.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let own = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(first * 1000 + chance((last - first) * 1000))).await;
+            let check = call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
+            if own.client.has_failed_over() && own.client.return_to_first(&check).await {
+                own.moved.notify_waiters();
+            }
+            own.returning.store(false, Ordering::Relaxed);
+        });
+    }
 }
 
 pub(crate) struct Node {
     pub number: u32,
-    pub client: Client,
+    connection: Connection,
     /// The revision of its Lease; 0: it has to be read again.
     revision: AtomicU64,
     renewing: AtomicBool,
@@ -59,6 +95,10 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    pub fn client(&self) -> &Client {
+        &self.connection.client
+    }
+
     /// Whether it has neither failed nor been deleted.
     pub fn works(&self) -> bool {
         !self.silent.load(Ordering::Relaxed)
@@ -70,13 +110,15 @@ pub(crate) struct Fleet {
     pub room: Semaphore,
     client: Client,
     /// One for each connection, most recently used last.
-    clients: Mutex<VecDeque<Client>>,
+    clients: Mutex<VecDeque<Connection>>,
     watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
     figures: Arc<Figures>,
     /// Microseconds by which the time of these nodes is ahead of the clock.
     ahead: AtomicI64,
     addresses: AtomicU32,
+    /// The newest revision of a Lease.
+    revision: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -107,6 +149,7 @@ impl Nodes {
             figures: Arc::new(Figures::new(TOGETHER)),
             ahead: AtomicI64::new(0),
             addresses: AtomicU32::new(0),
+            revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
         let beat = tokio::spawn(fleet.clone().beat()).abort_handle();
@@ -145,6 +188,11 @@ impl Nodes {
                 if let Ok(Err(failure)) = done {
                     outcome = outcome.and(Err(failure));
                 }
+            }
+            if fleet.plan.listed {
+                let nodes = fleet.nodes.read();
+                let added = nodes.iter().filter(|node| node.works() && node.watches.lock().is_empty());
+                added.for_each(|node| fleet.open_watches(node));
             }
             outcome
         }
@@ -226,34 +274,37 @@ impl Fleet {
     }
 
     /// The first nodes have their own connections; the others share them in turn.
-    fn connection(&self) -> Client {
+    fn connection(&self) -> Connection {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
-            let own = self.client.spread(clients.len());
+            let own = Connection::new(self.client.spread(clients.len()));
             clients.push_back(own);
         } else {
             clients.rotate_left(1);
         }
-        clients.back().cloned().unwrap_or_else(|| self.client.clone())
+        clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone()))
     }
 
     async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), Failure> {
         let node = Arc::new(Node {
             number,
-            client: self.connection(),
+            connection: self.connection(),
             revision: AtomicU64::new(0),
             renewing: AtomicBool::new(false),
             silent: AtomicBool::new(false),
             watches: Mutex::default(),
         });
         let body = object.fill(number);
-        let made = send(&node.client, &call(Method::POST, "/api/v1/nodes".to_owned(), body, TIMEOUT)).await;
+        let made = send(node.client(), &call(Method::POST, "/api/v1/nodes".to_owned(), body, TIMEOUT)).await;
         exists(made.map(drop))?;
         let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases".to_owned();
-        let made = send(&node.client, &call(Method::POST, path, self.lease(&node, 0), TIMEOUT)).await;
+        let made = send(node.client(), &call(Method::POST, path, self.lease(&node, 0), TIMEOUT)).await;
         exists(made.map(|answer| node.revision.store(revision_in(&answer.body), Ordering::Relaxed)))?;
+        self.revision.fetch_max(node.revision.load(Ordering::Relaxed), Ordering::Relaxed);
         self.nodes.write().push(node.clone());
-        self.open_watches(&node);
+        if !self.plan.listed {
+            self.open_watches(&node);
+        }
         if self.stopped() {
             node.silence();
         }
@@ -263,8 +314,15 @@ impl Fleet {
     fn open_watches(self: &Arc<Self>, node: &Arc<Node>) {
         let mut watches = node.watches.lock();
         for (at, path) in self.watches.iter().enumerate() {
-            let (client, figures) = (node.client.clone(), self.figures.clone());
-            let watch = Watch { client, path: path.clone(), number: node.number, figures, measured: false };
+            let watch = Watch {
+                client: node.client().clone(),
+                path: path.clone(),
+                number: node.number,
+                figures: self.figures.clone(),
+                measured: false,
+                from: if self.plan.listed && at > 0 { self.revision.load(Ordering::Relaxed) } else { 0 },
+                moved: Some(node.connection.moved.clone()),
+            };
             let task = if at == 0 {
                 tokio::spawn(watch.hold(Pods::new(self.clone(), node.clone())))
             } else {
@@ -324,26 +382,30 @@ impl Fleet {
         let began = Instant::now();
         let known = match node.revision.load(Ordering::Relaxed) {
             0 => {
-                let read = send(&node.client, &call(Method::GET, path.clone(), String::new(), TIMEOUT)).await;
+                let read = send(node.client(), &call(Method::GET, path.clone(), String::new(), TIMEOUT)).await;
                 read.map(|answer| revision_in(&answer.body))
             }
             revision => Ok(revision),
         };
         let outcome = match known {
             Ok(revision) => {
-                let sent = send(&node.client, &call(Method::PUT, path, self.lease(&node, revision), TIMEOUT)).await;
+                let sent = send(node.client(), &call(Method::PUT, path, self.lease(&node, revision), TIMEOUT)).await;
                 sent.map(|answer| revision_in(&answer.body))
             }
             Err(failure) => Err(failure),
         };
         match &outcome {
-            Ok(revision) => node.revision.store(*revision, Ordering::Relaxed),
+            Ok(revision) => {
+                node.revision.store(*revision, Ordering::Relaxed);
+                self.revision.fetch_max(*revision, Ordering::Relaxed);
+            }
             // It was deleted: whoever removes a node removes its Lease.
             Err(Failure { code: 404, .. }) => node.silence(),
             // Somebody else has written it, or our own write succeeded without a response.
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
         node.renewing.store(false, Ordering::Relaxed);
+        node.connection.plan_return(self.plan.return_seconds);
         let sample = Sample { number: node.number, again: false, began, took: began.elapsed(), outcome };
         self.figures.samples.add(sample);
     }
@@ -356,7 +418,7 @@ impl Fleet {
         );
         let patch = Call { content_type: STRATEGIC, ..call(Method::PATCH, path, body, TIMEOUT) };
         // A lost report is repeated in the next round.
-        let _ = send(&node.client, &patch).await;
+        let _ = send(node.client(), &patch).await;
     }
 }
 

@@ -134,6 +134,10 @@ impl Listener for Pods {
         self.stages = Vec::new();
     }
 
+    fn opened(&mut self) {
+        self.rest = Vec::new();
+    }
+
     fn told(&mut self, chunk: &[u8]) {
         let mut rest = std::mem::take(&mut self.rest);
         let mut lines = chunk.split_inclusive(|byte| *byte == b'\n');
@@ -198,7 +202,7 @@ async fn write(fleet: &Fleet, node: &Node, work: Work) {
         let sent = {
             // The semaphore is never closed.
             let _place = fleet.room.acquire().await;
-            send(&node.client, &call).await
+            send(node.client(), &call).await
         };
         match sent {
             Err(Failure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY).await,

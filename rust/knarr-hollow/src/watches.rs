@@ -45,7 +45,8 @@ impl Watches {
             for number in 0..count {
                 tokio::time::sleep_until((began + Duration::from_secs_f64(f64::from(number) / rate)).into()).await;
                 let path = paths[number as usize % paths.len()].clone();
-                let watch = Watch { client: client.clone(), path, number, figures: own.clone(), measured: true };
+                let (client, figures) = (client.clone(), own.clone());
+                let watch = Watch { client, path, number, figures, measured: true, from: 0, moved: None };
                 held.spawn(watch.hold(Nobody));
                 counter.fetch_add(1, Ordering::Relaxed);
             }

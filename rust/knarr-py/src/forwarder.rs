@@ -14,6 +14,10 @@ fn value_error(error: impl std::fmt::Display) -> PyErr {
     PyValueError::new_err(error.to_string())
 }
 
+fn addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
+    texts.iter().map(|text| text.parse().map_err(value_error)).collect()
+}
+
 /// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
 /// ADDRESS:PORT. ca_file: where `ca` came from; it is read again for each connection.
 #[pyclass(frozen, module = "knarr._core")]
@@ -40,8 +44,13 @@ impl Forwarder {
 
     /// Set the list of masters, ADDRESS:PORT each.
     fn set_masters(&self, masters: Vec<String>) -> PyResult<()> {
-        let parsed: Result<Vec<SocketAddr>, _> = masters.iter().map(|master| master.parse()).collect();
-        self.0.set_masters(parsed.map_err(value_error)?);
+        self.0.set_masters(addresses(&masters)?);
+        Ok(())
+    }
+
+    /// Set those of them that the cluster lists as serving.
+    fn set_serving(&self, masters: Vec<String>) -> PyResult<()> {
+        self.0.set_serving(addresses(&masters)?);
         Ok(())
     }
 

@@ -430,6 +430,11 @@ impl Gateway {
         self.core.health.set(name, passed);
     }
 
+    /// Set a named check of /livez and /readyz.
+    fn set_live(&self, name: &str, passed: bool) {
+        self.core.health.set_live(name, passed);
+    }
+
     /// The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, and in
     /// any case after `seconds` or a `stop`.
     fn leads(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {

@@ -54,7 +54,7 @@ struct HollowNodes {
 #[pymethods]
 impl HollowNodes {
     #[new]
-    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections))]
+    #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, listed=false))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         transport: Bound<'_, Transport>,
@@ -64,6 +64,7 @@ impl HollowNodes {
         pod_start: f64,
         watches: Vec<String>,
         connections: usize,
+        listed: bool,
     ) -> PyResult<Self> {
         let plan = Plan {
             name: Template::new(name),
@@ -72,6 +73,8 @@ impl HollowNodes {
             pod_start: duration(pod_start)?,
             watches: watches.iter().map(|path| Template::new(path)).collect(),
             connections,
+            listed,
+            return_seconds: knarr_gateway::forwarder::RETURN_SECONDS,
         };
         let _inside = runtime()?.enter();
         let nodes = Nodes::new(transport.get().client.clone(), plan);

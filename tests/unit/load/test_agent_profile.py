@@ -10,10 +10,12 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 from urllib.parse import parse_qsl
 
+import knarr
 import pytest
 from knarr.agent.images.sync import LoadedImages
 from knarr.client import Connection, Informer
 from knarr.cluster import masters as known_masters
+from knarr.cluster import node_key_follower
 from knarr.load import masters
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
@@ -61,7 +63,8 @@ async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypa
         monkeypatch.setattr("knarr.client.HttpClient", Mock(return_value=AsyncMock()))
         monkeypatch.setattr("knarr.client.load_kubeconfig", Mock())
         images = LoadedImages(AsyncMock(), NODE, AsyncMock(), tmp_path, AsyncMock(), AsyncMock(), AsyncMock())
-        parts = (network_of(tmp_path).run(), images.run(), known_masters.follow(Mock(), Mock()))
+        keys = node_key_follower.follow_on_node(Mock(), Mock())
+        parts = (network_of(tmp_path).run(), images.run(), known_masters.follow(Mock(), Mock()), keys)
         tasks = [asyncio.create_task(part) for part in parts]
         try:
             await until(lambda: len(started) >= len(expected))
@@ -70,6 +73,19 @@ async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypa
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
     assert sorted(started) == expected
+
+
+def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> None:
+    package = Path(knarr.__file__).parent
+    files = (file for part in ("agent", "network", "cluster") for file in (package / part).rglob("*.py"))
+    assert {str(file.relative_to(package)) for file in files if "Informer(" in file.read_text()} == {
+        "agent/agent.py",
+        "agent/images/sync.py",
+        "agent/pods/referenced_objects.py",  # only for pods that name ConfigMaps or Secrets
+        "cluster/masters.py",
+        "cluster/node_key_follower.py",
+        "network/watches.py",
+    }
 
 
 @pytest.mark.parametrize(

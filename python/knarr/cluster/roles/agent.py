@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 from knarr.agent import AgentConfig, AgentError, run
 from knarr.cluster import (
-    key_followers,
     kubeconfig,
     log_config,
     masters,
+    node_key_follower,
     node_netns,
     node_settings,
     notify,
@@ -70,8 +70,9 @@ def for_cluster(config: Config) -> None:
     )
     forwarder = masters.forward(config)
 
-    def heard(listed: Sequence[str]) -> None:
-        forwarder.set_masters(listed)
+    def heard(known: Sequence[str], serving: Sequence[str]) -> None:
+        forwarder.set_masters(known)
+        forwarder.set_serving(serving)
         if config.master:
             try:
                 kubeconfig.write_admin(config)
@@ -82,7 +83,7 @@ def for_cluster(config: Config) -> None:
         await masters.follow(config, heard)
 
     async def follow_keys(companion: Companion) -> None:
-        await key_followers.follow_on_node(config, companion)
+        await node_key_follower.follow_on_node(config, companion)
 
     # hollow pods have no network
     with node_netns.claimed(config) if config.real else nullcontext():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
@@ -17,7 +18,7 @@ def for_cluster(config: Config) -> None:
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
         serial = key_followers.loaded(config, "server")  # before the files, which are then at least as new
-        return _configured(config, serial), key_followers.server_moved_on(config, serial)
+        return _configured(config, serial), _server_moved_on(config, serial)
 
     run_until_outdated(configure)
 
@@ -55,3 +56,9 @@ def for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
         raise Refusal(str(error), "name another file with --kubeconfig") from None
     except LostLease as error:
         raise Refusal(f"the Lease {error}", "start it again to wait for the Lease") from None
+
+
+async def _server_moved_on(config: Config, serial: int) -> None:
+    """Return when this master's server has loaded another state."""
+    while key_followers.loaded(config, "server") == serial:  # noqa: ASYNC110 - another process writes it
+        await asyncio.sleep(key_followers.POLL_SECONDS)

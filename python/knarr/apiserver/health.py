@@ -1,0 +1,100 @@
+"""The named checks of /healthz, /livez and /readyz, besides the gateway's own `ping` and `etcd`.
+
+Monitoring and scripts select checks by kube-apiserver's names. Each of its post-start hooks is therefore the step of
+knarr's start that does the same job. Like a hook, it fails until that step is done, and passes from then on.
+
+Source: kube-apiserver 1.34, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import TYPE_CHECKING, Final, Literal
+
+if TYPE_CHECKING:
+    from knarr import _core
+
+Step = Literal["kinds", "aggregator", "leading", "definitions"]
+
+HOOKS: Final[dict[Step, tuple[str, ...]]] = {
+    # Kinds are compiled with their admission plugins. They allocate addresses in the transaction that stores the
+    # Service, so there is never anything to repair.
+    "kinds": (
+        "poststarthook/start-apiserver-admission-initializer",
+        "poststarthook/generic-apiserver-start-informers",
+        "poststarthook/start-service-ip-repair-controllers",
+    ),
+    "aggregator": (
+        "poststarthook/start-kube-aggregator-informers",
+        "poststarthook/apiservice-registration-controller",
+        "poststarthook/apiservice-status-local-available-controller",
+        "poststarthook/apiservice-status-remote-available-controller",
+        "poststarthook/apiservice-openapi-controller",
+        "poststarthook/kube-apiserver-autoregistration",
+        "autoregister-completion",
+    ),
+    "leading": (
+        "poststarthook/bootstrap-controller",
+        "poststarthook/rbac/bootstrap-roles",
+        "poststarthook/start-system-namespaces-controller",
+        "poststarthook/scheduling/bootstrap-system-priority-classes",
+        "poststarthook/start-cluster-authentication-info-controller",
+    ),
+    "definitions": (
+        "poststarthook/start-apiextensions-informers",
+        "poststarthook/start-apiextensions-controllers",
+        "poststarthook/crd-informer-synced",
+    ),
+}
+LOG_PERIOD_SECONDS = 60.0
+LOG_BLOCKED_SECONDS_MAX = 120.0
+
+
+class HealthChecks:
+    """The checks of a starting server, and the thread of the check `log`."""
+
+    def __init__(self, gateway: _core.Gateway) -> None:
+        self._gateway = gateway
+        self._pending = set(HOOKS)
+        self._ended = threading.Event()
+        # a daemon, because it may be waiting for the blocked log when the process ends
+        self._thread = threading.Thread(target=self._run, name="knarr-health", daemon=True)
+
+    def start(self) -> None:
+        """Register the checks. Call this before the first step."""
+        self.check_log()
+        for names in HOOKS.values():
+            for name in names:
+                self._gateway.set_live(name, False)
+        self._gateway.set_ready("informer-sync", False)
+        self._thread.start()
+
+    def stop(self) -> None:
+        self._ended.set()
+
+    def done(self, step: Step) -> None:
+        """The checks of this step pass from now on."""
+        for name in HOOKS[step]:
+            self._gateway.set_live(name, True)
+        self._pending.discard(step)
+        # Roles and all else that the gateway caches come from the store in this process. The steps read the rest.
+        self._gateway.set_ready("informer-sync", not self._pending)
+
+    def check_log(self) -> None:
+        """`log` fails while a write to the log has been blocked for two minutes."""
+        self._gateway.set_live("log", all(map(_is_free, logging.getLogger().handlers)))
+
+    def _run(self) -> None:
+        while not self._ended.wait(LOG_PERIOD_SECONDS):
+            self.check_log()
+
+
+def _is_free(handler: logging.Handler) -> bool:
+    """A handler holds its lock while it writes."""
+    if handler.lock is None:
+        return True
+    if not handler.lock.acquire(timeout=LOG_BLOCKED_SECONDS_MAX):
+        return False
+    handler.lock.release()
+    return True
