@@ -7,9 +7,12 @@ import signal
 from collections.abc import Callable, Sequence
 
 from knarr.client import Connection, load_kubeconfig
+from knarr.kits.memory import release_memory
 
 from .agent import Agent, CompanionTask
 from .config import SHUTDOWN_SIGNAL, AgentConfig
+
+RELEASE_SECONDS = 10.0
 
 
 async def serve(
@@ -27,12 +30,14 @@ async def serve(
     async with Agent(config, connection) as agent:
         starting = asyncio.create_task(_start(agent, on_ready, companions))
         stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
+        releasing = asyncio.create_task(_release_memory_regularly())
         await asyncio.wait((starting, stopping, down), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
         await asyncio.wait((stopping, down), return_when=asyncio.FIRST_COMPLETED)
         starting.cancel()
         down.cancel()
+        releasing.cancel()
         if not stop.is_set():
             shutdown = asyncio.create_task(agent.shut_down())
             await asyncio.wait((stopping, shutdown), return_when=asyncio.FIRST_COMPLETED)
@@ -47,6 +52,13 @@ async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: 
     await agent.node.ready.wait()
     if on_ready is not None:
         on_ready()
+
+
+async def _release_memory_regularly() -> None:
+    """gRPC and the threads that read files leave megabytes behind after each burst of work."""
+    while True:
+        await asyncio.sleep(RELEASE_SECONDS)
+        release_memory()
 
 
 def connection_of(config: AgentConfig) -> Connection:

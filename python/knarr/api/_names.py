@@ -6,10 +6,10 @@ import json
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import cache
-from importlib import resources
 from typing import Any
 
 from knarr.declare import Column, Kind, Subresource
+from knarr.kits.package_files import package_file
 
 
 def key(kind: Kind) -> str:
@@ -19,7 +19,7 @@ def key(kind: Kind) -> str:
 
 @cache
 def _known() -> Mapping[str, Any]:
-    return dict(json.loads(resources.files("knarr.api").joinpath("_tables", "kinds.json").read_bytes()))
+    return dict(json.loads(package_file("api/_tables/kinds.json").read_bytes()))
 
 
 def built_in_groups() -> frozenset[str]:

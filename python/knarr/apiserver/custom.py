@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import base64
 import re
-import ssl
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -88,6 +87,8 @@ def untrusted(definition: Mapping[str, Any]) -> bool:
 
 
 def _is_certificate(pem: str) -> bool:
+    import ssl  # most servers never need OpenSSL's TLS
+
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
     except (ssl.SSLError, ValueError):

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import json
 import zlib
-from importlib import resources
 from typing import Any
+
+from knarr.kits.package_files import package_file
 
 
 def table(name: str) -> Any:
     """A committed table: `types` or `descriptions`."""
-    packed = resources.files("knarr.api").joinpath("_tables", f"{name}.json.zz").read_bytes()
+    packed = package_file(f"api/_tables/{name}.json.zz").read_bytes()
     return json.loads(zlib.decompress(packed))

@@ -12,18 +12,19 @@ and 8Mi per container.
 
 from __future__ import annotations
 
-import http.client
 import re
-import ssl
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from knarr.codec import Quantity, QuantityError
+
+if TYPE_CHECKING:
+    import ssl
 
 Object = dict[str, Any]
 Container = tuple[str, str, str]  # namespace, pod, name; of the node itself: three times ""
@@ -175,7 +176,7 @@ class Usage:
     def _sample(self, node: Object) -> Sample | None:
         try:
             return read(self._fetch(node), time.monotonic())
-        except (OSError, http.client.HTTPException):
+        except OSError:
             return None
 
 
@@ -188,6 +189,8 @@ def agent_address(node: Object) -> tuple[str, int]:
 
 def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
     """Trusts the cluster's CA, and has the client certificate that the API server uses for kubelets. Raises OSError."""
+    import ssl
+
     if pki_dir is None:
         raise OSError("this server has no certificate for nodes")
     pki = Path(pki_dir)
@@ -198,6 +201,8 @@ def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
 
 def from_agent(pki_dir: str | None, node: Object) -> str:
     """Read a node's metrics. Raises OSError."""
+    import http.client  # with ssl and email it takes megabytes, which a server without clients of metrics saves
+
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT, context=context)
     try:
@@ -206,6 +211,8 @@ def from_agent(pki_dir: str | None, node: Object) -> str:
         if answer.status != http.client.OK:
             raise OSError(f"{host}:{port} answered {answer.status}")
         return answer.read().decode()
+    except http.client.HTTPException as error:
+        raise OSError(f"{host}:{port}: {error!r}") from None
     finally:
         connection.close()
 

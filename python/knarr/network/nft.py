@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cache, cached_property, partial
 
+from knarr.kits.memory import release_memory
 from knarr.network import conntrack, netlink
 from knarr.network.elements import (
     MASQUERADE,
@@ -193,7 +194,7 @@ class Table(ABC):
             count = self._write(difference({}, set(), whole()))
             self._names_max = 2 * (len(self.chains) + len(self._declared)) + SPARE_NAMES_MAX
             if count > ELEMENTS_PER_COMMAND:
-                release_memory()
+                release_memory()  # libnftables has freed about a kilobyte for each element
             return count
 
     def _write(self, changes: Difference) -> int:
@@ -268,12 +269,6 @@ class ServiceTable(ClusterTable):
         for name, key, value in added:
             self._udp.setdefault(name, {})[key] = value
         forget_flows(partial(conntrack.stale, wanted=gone | conntrack.targets(self._udp)))
-
-
-def release_memory() -> None:
-    """Return to the system what libnftables has freed: about a kilobyte for each element. Only glibc keeps it."""
-    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
-        trim(0)
 
 
 def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:

@@ -5,7 +5,6 @@ Links are not followed: a pod that may write to the directory could point one at
 
 from __future__ import annotations
 
-import html
 import os
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
@@ -42,5 +41,7 @@ async def read(file: BinaryIO) -> AsyncIterator[bytes]:
 def _listing(directory: int) -> bytes:
     with os.scandir(tree.descriptor_path(directory)) as entries:
         names = sorted(os.fsencode(each.name) + b"/" * each.is_dir(follow_symlinks=False) for each in entries)
+    import html  # its table of entities takes half a megabyte
+
     links = (f'<a href="{quote(name)}">{html.escape(name.decode(errors="replace"))}</a>\n' for name in names)
     return f"<pre>\n{''.join(links)}</pre>\n".encode()

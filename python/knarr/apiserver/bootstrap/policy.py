@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import copy
 import json
-from importlib import resources
 from typing import Any
+
+from knarr.kits.package_files import package_file
 
 Object = dict[str, Any]
 GROUP = "rbac.authorization.k8s.io"
@@ -22,7 +23,7 @@ AUTOUPDATE = "rbac.authorization.kubernetes.io/autoupdate"
 
 def objects() -> list[Object]:
     """Every role and binding as an object, roles first."""
-    text = resources.files(__package__).joinpath("policy.txt").read_text()
+    text = package_file("apiserver/bootstrap/policy.txt").read_text()
     found: list[Object] = []
     for line in text.splitlines():
         words = line.split()
@@ -43,7 +44,7 @@ def controllers() -> list[Object]:
 
     Kubernetes' roles are unchanged, so that its controller manager can run here; ours have different names.
     """
-    text = resources.files("knarr.controllers").joinpath("roles.json").read_text()
+    text = package_file("controllers/roles.json").read_text()
     made: list[Object] = []
     for item in json.loads(text)["items"]:
         ours = copy.deepcopy(item)
