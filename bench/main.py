@@ -18,6 +18,7 @@ from bench.results import Unavailable
 PARTS = {
     "rates": "bench.rates:measure",
     "node": "bench.node:measure",
+    "release": "bench.release:measure",
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",
     "audit": "bench.audit:measure",

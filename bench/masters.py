@@ -11,7 +11,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -93,12 +93,13 @@ class Group:
 
 
 @contextmanager
-def three(folder: Path) -> Iterator[Group]:
+def three(folder: Path, flags: Sequence[str] = ()) -> Iterator[Group]:
+    """flags: of `knarr init`."""
     hosts = [Host(f"master-{number}", number, folder) for number in (1, 2, 3)]
     node = Host("node-4", 4, folder)
     joined: dict[str, float] = {}
     try:
-        told = json.loads(hosts[0].begin("init", "-o", "json")[1])
+        told = json.loads(hosts[0].begin("init", *flags, "-o", "json")[1])
         common = ("join", "--server", told["server"], "--ca-hash", told["ca_hash"], "--token")
         for host in hosts[1:]:
             joined["master"], _ = host.begin(*common, told["master_token"], "--master")

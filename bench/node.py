@@ -10,7 +10,7 @@ from bench.isolation import isolated
 from bench.latency import ready_seconds
 from bench.programs import program
 from bench.results import Figure, column
-from bench.sides import Knarr
+from bench.sides import Knarr, Side
 
 # how long to wait after a start until the processes are idle, and how long to measure then
 CALM_SECONDS, IDLE_SECONDS = 10, 15
@@ -23,20 +23,18 @@ def measure(directory: Path) -> list[Figure]:
 
 
 def measure_here(directory: Path) -> list[Figure]:
-    figures = []
-    for make in (peer.Peer, Knarr):
-        with make(directory / make.name).running(node=True) as side:
-            time.sleep(CALM_SECONDS)
-            control, node = side.control(), side.node()
-            rows = [
-                (
-                    "idle CPU of control plane and node",
-                    "% of a core",
-                    processes.idle_share(control + node, IDLE_SECONDS) * 100,
-                ),
-                ("idle memory of the control plane", "MB", processes.resident_bytes(control) / processes.MB),
-                ("idle memory of the node", "MB", processes.resident_bytes(node) / processes.MB),
-                ("pod from `kubectl apply` until Ready", "s", ready_seconds(side)),
-            ]
-            figures += column(side.name, rows)
-    return figures
+    return [figure for make in (peer.Peer, Knarr) for figure in measure_side(make(directory / make.name))]
+
+
+def measure_side(side: Side) -> list[Figure]:
+    with side.running(node=True):
+        time.sleep(CALM_SECONDS)
+        control, node = side.control(), side.node()
+        idle_share = processes.idle_share(control + node, IDLE_SECONDS)
+        rows = [
+            ("idle CPU of control plane and node", "% of a core", idle_share * 100),
+            ("idle memory of the control plane", "MB", processes.resident_bytes(control) / processes.MB),
+            ("idle memory of the node", "MB", processes.resident_bytes(node) / processes.MB),
+            ("pod from `kubectl apply` until Ready", "s", ready_seconds(side)),
+        ]
+    return column(side.name, rows)

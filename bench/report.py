@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from bench.results import KNARR, KOPF, KUBECTL, KUBERNETES, VICTORIALOGS, Figure, Origin, Section, merged
+from bench.results import KNARR, KOPF, KUBECTL, KUBERNETES, RELEASE, VICTORIALOGS, Figure, Origin, Section, merged
 
 MISSING = "-"
-PEERS = (KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
+PEERS = (RELEASE, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
 
 
 def number(value: float | None) -> str:
@@ -23,6 +23,8 @@ def ratio(figure: Figure, name: str = KUBERNETES) -> str:
     peer, knarr = figure.values.get(name), figure.values.get(KNARR)
     if not peer or not knarr:
         return MISSING
+    if name == RELEASE:
+        return f"{knarr / peer:.2f}"
     return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from bench.programs import ROOT
 from bench.results import KNARR, Figure
 from bench.scale import rules
-from bench.scale.measure import load
+from bench.scale.runs import load
 from bench.sides import Knarr
 
 LABELS = {
@@ -42,7 +42,7 @@ def measure_decisions(_directory: Path) -> list[Figure]:
 
 def measure_rules(directory: Path) -> list[Figure]:
     with Knarr(directory / "data").running() as side:
-        steps = load(side, [rules.__file__])["steps"]
+        steps = load(side.kubeconfig, [rules.__file__])["steps"]
     creates = [step for step in steps if step["step"].startswith("create")]
     waits = [step for step in steps if step["step"].startswith("wait")]
     figures = []

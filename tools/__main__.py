@@ -60,6 +60,8 @@ def main(argv: list[str] | None = None) -> int:
     scale.add_argument("--pods", type=int, default=10, metavar="N", help="pods on each node (default: 10)")
     scale.add_argument("--peer", action="store_true", help="measure Kubernetes, not knarr")
     scale.add_argument("--churn", action="store_true", help="create and delete 100 pods a second behind one Service")
+    scale.add_argument("--failover", action="store_true", help="three masters, which are killed and restarted")
+    scale.add_argument("--etcd", action="store_true", help="with --failover: on an external etcd of three members")
     for measuring in (bench, scale):
         measuring.add_argument("--record", action="store_true", help="update bench/results.json and the documents")
     peer = tools.add_parser("peer", help="run a command against a throwaway Kubernetes, which KUBECONFIG names")
@@ -72,8 +74,15 @@ def main(argv: list[str] | None = None) -> int:
 
         if options.churn and (options.light or options.pods != sizes.PODS_PER_NODE):
             parser.error("scale: --churn takes neither --light nor --pods")
-        variant = {name: getattr(options, name) for name in ("pods", "light", "peer", "churn", "record")}
-        code = sizes.main(options.nodes, **variant)
+        if options.failover and (options.light or options.peer or options.churn):
+            parser.error("scale: --failover takes only --pods and --etcd")
+        if options.etcd and not options.failover:
+            parser.error("scale: --etcd needs --failover")
+        if options.failover:
+            code = sizes.main_of_failover(options.nodes, pods=options.pods, etcd=options.etcd, record=options.record)
+        else:
+            variant = {name: getattr(options, name) for name in ("pods", "light", "peer", "churn", "record")}
+            code = sizes.main(options.nodes, **variant)
         return max(code, generate("results", check=False)) if options.record else code
     if options.tool == "peer":
         from bench.peer import run_against

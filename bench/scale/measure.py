@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
-import sys
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from bench import report, results
 from bench.peer import Peer
 from bench.processes import exit_on_sigterm
+from bench.scale.runs import Row, load
 from bench.sides import Knarr, Side
 
 SCENARIO = Path(__file__).with_name("steady.py")
@@ -34,8 +31,6 @@ ROLES = {
     "kube-scheduler": "controllers",
     "this harness": "harness",
 }
-
-Row = tuple[str, str, float]
 
 
 def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool, churn: bool, record: bool) -> int:
@@ -58,28 +53,32 @@ def main(sizes: Sequence[int], *, pods: int, light: bool, peer: bool, churn: boo
     return 0
 
 
+def main_of_failover(sizes: Sequence[int], *, pods: int, etcd: bool, record: bool) -> int:
+    """Run failover.py for each number of nodes. Returns the exit code."""
+    from bench.scale import failover  # it imports the core
+
+    exit_on_sigterm()
+    for nodes in sizes:
+        arguments = " ".join([str(nodes), *[f"--pods {pods}"] * (pods != PODS_PER_NODE), *["--etcd"] * etcd])
+        origin = results.Origin.now(f"python -m tools scale --failover {arguments}")
+        with tempfile.TemporaryDirectory(prefix="knarr-scale-") as scratch:
+            rows = failover.measure(Path(scratch), nodes, pods, etcd)
+        figures = results.column(title("etcd" if etcd else results.KNARR, nodes, pods, light=False), rows)
+        print(report.section(results.Section(origin, figures)), end="\n\n", flush=True)
+        if record:
+            results.record(f"failover/{arguments}", figures, origin)
+    return 0
+
+
 def title(side: str, nodes: int, pods: int, light: bool) -> str:
     """The heading of a run's column."""
     variants = [f"{pods} pods each"] * (pods != PODS_PER_NODE) + ["light"] * light + [side] * (side != results.KNARR)
     return ", ".join([f"{nodes:,} nodes", *variants])
 
 
-def load(side: Side, arguments: Sequence[str], environment: Mapping[str, str] | None = None) -> dict[str, Any]:
-    """The result of `knarr load`."""
-    knarr = str(Path(sys.executable).with_name("knarr"))
-    command = [knarr, "load", *arguments, "-o", "json", "--kubeconfig", str(side.kubeconfig)]
-    with subprocess.Popen(command, env={**os.environ, **(environment or {})}, stdout=subprocess.PIPE) as run:
-        assert run.stdout is not None
-        line = run.stdout.readline()
-        run.kill()  # its objects are deleted with the cluster
-    if not line:
-        raise SystemExit("error: the run gave no result; see above")
-    result: dict[str, Any] = json.loads(line)
-    return result
-
-
 def measure_churn(side: Side, nodes: int) -> list[Row]:
-    calls = {(row["verb"], row["resource"]): row for row in load(side, [*CHURN, "--nodes", str(nodes)])["calls"]}
+    result = load(side.kubeconfig, [*CHURN, "--nodes", str(nodes)])
+    calls = {(row["verb"], row["resource"]): row for row in result["calls"]}
     return [
         (f"{verb} a pod, 99th percentile", "s", calls[verb, "pods"]["p99_ms"] / 1000) for verb in ("create", "start")
     ]
@@ -89,7 +88,7 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
     environment = {"SCALE_NODES": str(nodes), "SCALE_PODS": str(pods)} | (LIGHT if light else {})
     if isinstance(side, Knarr):
         environment["SCALE_KILL"] = "1"
-    result = load(side, [str(SCENARIO)], environment)
+    result = load(side.kubeconfig, [str(SCENARIO)], environment)
     steps = {step["step"]: step for step in result["steps"]}
     end = steps["pause"]["at"] + steps["pause"]["seconds"]
 

@@ -1,0 +1,47 @@
+"""The figures of node.py beside those of the last release, so that new features do not grow a small cluster unnoticed.
+
+The two take turns, and each figure is a median. Both have their Python compiled, as an installed package has.
+"""
+
+from __future__ import annotations
+
+import compileall
+import subprocess
+from collections import defaultdict
+from pathlib import Path
+from statistics import median
+
+from bench.isolation import isolated
+from bench.node import measure_side
+from bench.programs import ROOT, program
+from bench.results import KNARR, RELEASE, Figure
+from bench.sides import Knarr
+
+ROUNDS = 3
+
+
+def release() -> Path:
+    """Its `knarr`, which is built the first time."""
+    command: list[str | Path] = ["sh", ROOT / "tests" / "release.sh", RELEASE]
+    return Path(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+
+
+def measure(directory: Path) -> list[Figure]:
+    program("kubectl")
+    for checkout in (ROOT, release().parents[2]):
+        compileall.compile_dir(checkout / "python" / "knarr", quiet=1)
+    return isolated(measure_here, directory)
+
+
+def measure_here(directory: Path) -> list[Figure]:
+    values: defaultdict[tuple[str, str, str], list[float]] = defaultdict(list)
+    for turn in range(ROUNDS):
+        for name in (RELEASE, KNARR):
+            side = Knarr(directory / f"{name}-{turn}")
+            side.name = name
+            if name == RELEASE:
+                side.command = release()
+            for figure in measure_side(side):
+                values[figure.label, figure.unit, name].append(figure.values[name])
+            values["start until pods can be created", "s", name].append(side.working_s)
+    return [Figure(label, unit, {name: median(each)}) for (label, unit, name), each in values.items()]

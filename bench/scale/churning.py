@@ -1,0 +1,32 @@
+"""Nodes of the agent's profile with their pods, and then pods that come and go while somebody else causes faults.
+
+A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from a file when the churn begins.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from pathlib import Path
+
+from knarr.load.script import Load
+
+from bench.scale.steady import POD, TIMEOUT
+
+CHURN_PER_SECOND = 50
+
+nodes = int(os.environ.get("SCALE_NODES", "1000"))
+pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
+profile = "agent"
+namespaces = 10
+rate = 10_000  # as fast as the servers respond
+
+
+async def steps(load: Load) -> None:
+    await load.step("create", object=POD, count=pods)
+    await load.step("wait", of="pod", timeout=TIMEOUT)
+    began = Path(os.environ["SCALE_BEGAN"])
+    began.with_suffix(".new").write_text(str(time.monotonic()))
+    began.with_suffix(".new").rename(began)
+    churned = POD | {"metadata": {"name": "churned"}}
+    await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=float(os.environ["SCALE_SECONDS"]))

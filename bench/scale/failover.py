@@ -1,0 +1,190 @@
+"""Three masters under hollow nodes of the agent's profile. While pods come and go, the leader's server is killed, and
+then each master is restarted in turn.
+
+The scenario and a writer of this module reach the masters through a forwarder, as the clients on a host do.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import UTC, datetime
+from ipaddress import IPv4Address
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from knarr import _core
+
+from bench.http2 import Connection
+from bench.masters import Group, Host, three
+from bench.programs import ROOT
+from bench.scale.runs import Row, load
+
+sys.path.insert(0, str(ROOT / "tests"))
+from etcds import etcd  # type: ignore[import-not-found]
+
+SCENARIO = Path(__file__).with_name("churning.py")
+FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
+# before the first fault, and from each to the next: the last node returns to a master 70 s after that serves again
+CALM_SECONDS, FAULT_SECONDS = 30, 100
+FAULTS = 4
+WRITE_SECONDS = 0.05
+PROBE = "/api/v1/namespaces/default/configmaps"
+
+
+class Writer:
+    """Writes 20 times a second, and records when each successful write began and ended."""
+
+    def __init__(self, connect: Callable[[], Connection]) -> None:
+        self.writes: list[tuple[float, float]] = []
+        self._connect = connect
+        self._ended = threading.Event()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        thread = threading.Thread(target=self._run)
+        thread.start()
+        try:
+            yield
+        finally:
+            self._ended.set()
+            thread.join()
+
+    def _run(self) -> None:
+        body = json.dumps({"metadata": {"generateName": "probe-"}}).encode()
+        while not self._ended.wait(WRITE_SECONDS):
+            with suppress(OSError), self._connect() as connection:  # the pause in `writes` shows the failure
+                while not self._ended.is_set():
+                    began = time.monotonic()
+                    if connection.request("POST", PROBE, body)[0] == 201:
+                        self.writes.append((began, time.monotonic()))
+                    time.sleep(WRITE_SECONDS)
+
+    def longest_pause(self, since: float, until: float) -> float:
+        ends = [since, *(ended for _, ended in self.writes if since < ended < until), until]
+        return max(later - earlier for earlier, later in pairwise(ends))
+
+
+def connections(host: Host) -> int:
+    """The established TCP connections of a master's API. Source: proc(5)."""
+    local = f"{int.from_bytes(IPv4Address(host.address).packed, sys.byteorder):08X}:{host.port:04X}"
+    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines())
+    return sum(row[1] == local and row[3] == "01" for row in rows)
+
+
+def were_not_ready(connect: Callable[[], Connection], since: str) -> int:
+    """The hollow nodes that are not Ready, or whose condition has changed after this time."""
+    count, token = 0, ""
+    with connect() as connection:
+        while True:
+            path = f"/api/v1/nodes?labelSelector=knarr.dev/load&limit=500&continue={quote(token)}"
+            page = json.loads(connection.request("GET", path)[1])
+            conditions = (each for node in page["items"] for each in node["status"]["conditions"])
+            ready = (each for each in conditions if each["type"] == "Ready")
+            count += sum(each["status"] != "True" or each["lastTransitionTime"] > since for each in ready)
+            if not (token := page["metadata"].get("continue", "")):
+                return count
+
+
+def last_miss(result: dict[str, Any], since: float, until: float) -> float:
+    """Seconds from `since` to the end of the last second in which requests missed their service level. The times are
+    those of the result."""
+    missed = [
+        at + 1 - since
+        for call in result["calls"]
+        for at, _, p99 in call["seconds"]
+        if call["limit_ms"] and since - 1 < at < until - 1 and (p99 is None or p99 > call["limit_ms"])
+    ]
+    return max(missed, default=0.0)
+
+
+def kill_leader(group: Group) -> float:
+    """Returns the time of the fault. The supervisor starts the server again."""
+    state = json.loads((group.leader().data_dir / "run" / "state.json").read_bytes())
+    os.kill(state["roles"]["server"]["pid"], signal.SIGKILL)
+    return time.monotonic()
+
+
+def restart(host: Host) -> float:
+    """Returns the time of the fault."""
+    began = time.monotonic()
+    host.knarr("down")
+    host.knarr("up", "--detach", "--config=/dev/null")
+    return began
+
+
+def wait_for_churn(file: Path, run: Future[dict[str, Any]]) -> float:
+    while not file.exists():
+        if run.done():
+            raise SystemExit(f"error: the run ended before the churn: {run.result()['stopped']}")
+        time.sleep(0.2)
+    return float(file.read_text())
+
+
+def sleep_until(moment: float) -> None:
+    time.sleep(max(0.0, moment - time.monotonic()))
+
+
+def measure(directory: Path, nodes: int, pods: int, on_etcd: bool) -> list[Row]:
+    """pods: on each node."""
+    with ExitStack() as stack:
+        members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
+        store: Sequence[str] = stack.enter_context(etcd(directory / "etcd", members)).flags if on_etcd else ()
+        group = stack.enter_context(three(directory, (*FLAGS, *store)))
+        group.leader()
+        first = group.masters[0]
+        forwarder = _core.Forwarder((first.data_dir / "pki" / "ca.crt").read_bytes())
+        forwarder.set_masters([f"{host.address}:{host.port}" for host in group.masters])
+        port, kubeconfig = forwarder.serve("127.0.0.1", 0), directory / "kubeconfig"
+        admin = (first.data_dir / "admin.conf").read_text()
+        kubeconfig.write_text(re.sub(r"server: \S+", f"server: https://127.0.0.1:{port}", admin))
+        environment = {
+            "SCALE_NODES": str(nodes),
+            "SCALE_PODS": str(pods),
+            "SCALE_BEGAN": str(directory / "began"),
+            "SCALE_SECONDS": str(CALM_SECONDS + FAULTS * FAULT_SECONDS + CALM_SECONDS),
+            "PYTHONPATH": str(ROOT),
+        }
+        pool = ThreadPoolExecutor(1)
+        stack.callback(pool.shutdown, wait=False)  # after an error, the run ends with its cluster
+        run = pool.submit(load, kubeconfig, [str(SCENARIO)], environment)
+        began = wait_for_churn(directory / "began", run)
+        rows = cause_faults(group, lambda: Connection("127.0.0.1", port, first.data_dir / "pki"), began, run)
+        return [("pods", "", nodes * pods), *rows]
+
+
+def cause_faults(
+    group: Group, connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
+) -> list[Row]:
+    since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
+    with writer.running():
+        for number, host in enumerate((None, *group.masters)):
+            sleep_until(began + CALM_SECONDS + number * FAULT_SECONDS)
+            times.append(kill_leader(group) if host is None else restart(host))
+        sleep_until(began + CALM_SECONDS + FAULTS * FAULT_SECONDS)
+        times.append(time.monotonic())
+    counts, not_ready = [connections(host) for host in group.masters], were_not_ready(connect, since)
+    result = run.result()
+    offset = next(step["at"] for step in result["steps"] if step["step"].startswith("churn")) - began
+    pauses = [writer.longest_pause(*period) for period in pairwise(times)]
+    misses = [last_miss(result, start + offset, end + offset) for start, end in pairwise(times)]
+    print(f"measured: pauses {pauses}, misses {misses}, errors {result['errors']}", file=sys.stderr)
+    return [
+        ("leader killed: longest pause of writes", "s", pauses[0]),
+        ("leader killed: until the service levels hold for good", "s", misses[0]),
+        ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
+        ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
+        ("were NotReady at any time", "nodes", not_ready),
+        ("connections at the end: the master with the fewest", "%", 100 * min(counts) / sum(counts)),
+        ("connections at the end: the master with the most", "%", 100 * max(counts) / sum(counts)),
+    ]
