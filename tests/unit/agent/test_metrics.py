@@ -35,7 +35,7 @@ USAGE = PodUsage(
     interfaces(NET),
     sandbox_image="pause:1",
 )
-NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5, 100)
+NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5, 100, 500)
 
 
 def test_resource_metrics_are_those_of_metrics_server() -> None:
@@ -80,7 +80,7 @@ def test_the_summary_says_the_same() -> None:
     assert pod["podRef"] == {"name": "p", "namespace": "ns", "uid": "u"}
     assert pod["memory"]["workingSetBytes"] == 300 and pod["network"]["rxBytes"] == 100
     assert pod["containers"][0]["cpu"]["usageNanoCores"] == 7
-    assert told["node"]["memory"]["availableBytes"] == 400
+    assert told["node"]["memory"]["availableBytes"] == 400 and told["node"]["memory"]["rssBytes"] == 500
 
 
 async def test_hollow_containers_use_what_their_pod_s_annotations_say(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,14 +3,16 @@ value, and real log files."""
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.pods.podspec import NodeFacts
-from knarr.agent.runtime import Container, ContainerState
+from knarr.agent.pods.podspec import AGENT, NodeFacts
+from knarr.agent.runtime import Container, ContainerSpec, ContainerState, SandboxSpec
+from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.server.handlers import Chunks, Handlers, Whole
 
 RUNNING = {"running": {}}
@@ -103,3 +105,26 @@ async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> N
         answer = await handlers.handle("POST", f"/volumes/{name}/remove", {})
         assert isinstance(answer, Whole) and answer.code == code, name
     assert not folder.exists() and (tmp_path / "other").exists() and folder.with_name("pvc-2").exists()
+
+
+async def test_running_pods_are_those_of_the_runtime(tmp_path: Path) -> None:
+    runtime = HollowRuntime()
+
+    async def start(name: str, agent: str) -> tuple[str, list[str]]:
+        spec = SandboxSpec(name, "ns", f"uid-{name}", 0, labels={AGENT: agent})
+        sandbox = await runtime.run_sandbox(spec)
+        specs = [ContainerSpec(each, 0, "i", labels=spec.labels) for each in ("ends", "stays")]
+        containers = [await runtime.create_container(sandbox, each, spec) for each in specs]
+        for container in containers:
+            await runtime.start_container(container)
+        return sandbox, containers
+
+    await runtime.stop_container((await start("runs", "own"))[1][0], 0)
+    await runtime.stop_sandbox((await start("stopped", "own"))[0])
+    await start("foreign", "other")
+    facts, nothing = NodeFacts("own", "n", (), 1 << 30, tmp_path, tmp_path), cast(Any, None)
+    answer = await Handlers(runtime, lambda: facts, list, nothing, nothing, tmp_path).handle("GET", "/runningpods/", {})
+    assert isinstance(answer, Whole)
+    [pod] = json.loads(answer.body)["items"]
+    assert pod["metadata"] == {"name": "runs", "namespace": "ns", "uid": "uid-runs"}
+    assert [each["name"] for each in pod["spec"]["containers"]] == ["stays"]

@@ -26,7 +26,7 @@ HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
 
 @dataclass(frozen=True)
 class Machine:
-    """Measurements of the machine: bytes and counts."""
+    """Measurements of the machine: bytes and counts. memory_rss: anonymous memory."""
 
     cpus: int
     memory: int
@@ -35,6 +35,7 @@ class Machine:
     disk_available: int
     pids: int
     pids_max: int
+    memory_rss: int = 0
 
 
 def measure(folder: Path) -> Machine:
@@ -49,6 +50,7 @@ def measure(folder: Path) -> Machine:
         disk_available=disk.f_bavail * disk.f_frsize,
         pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
         pids_max=int(Path("/proc/sys/kernel/pid_max").read_text()),
+        memory_rss=int(meminfo["AnonPages"].split()[0]) << 10,
     )
 
 

@@ -3,7 +3,7 @@ sockets or TLS.
 
 | path | answer |
 | --- | --- |
-| /healthz, /configz, /pods, /stats/summary | Whole |
+| /healthz, /configz, /pods, /runningpods, /stats/summary | Whole |
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Whole, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
 | /logs/PATH | Whole for a directory of the host's /var/log, Chunks for a file |
@@ -36,7 +36,7 @@ from ..host.cgroups import Cgroups
 from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.status import Machine
 from ..pods.container_start import log_path
-from ..pods.podspec import NodeFacts, cgroup, every_container
+from ..pods.podspec import AGENT, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
@@ -141,7 +141,9 @@ class Handlers:
                 return _json(self.configz)
             case ["pods"]:
                 items = [{k: v for k, v in p.pod.items() if k not in ("kind", "apiVersion")} for p in self._pods()]
-                return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
+                return _pod_list(items)
+            case ["runningpods"]:
+                return _pod_list(await self._running_pods())
             case ["metrics"]:
                 volumes = metrics.volumes(await self._volume_usage())
                 return _metrics(self._own_metrics() + prometheus.text(volumes))
@@ -180,6 +182,22 @@ class Handlers:
             case ["portForward", namespace, pod, *rest] if len(rest) <= 1:
                 return await self._forward(self._pod(namespace, pod, rest[0] if rest else ""), query)
         return _text(404, "404 page not found\n")
+
+    async def _running_pods(self) -> list[dict[str, Any]]:
+        """What the runtime runs now, whatever the API says: the newest pod first, with its running containers."""
+        own = {AGENT: self._facts().instance}
+        sandboxes = await self._runtime.sandboxes(own)
+        running: dict[str, list[dict[str, Any]]] = {each.id: [] for each in sandboxes}
+        for each in await self._runtime.containers(own):
+            if each.state is ContainerState.RUNNING and each.sandbox_id in running:
+                running[each.sandbox_id].append({"name": each.name, "image": each.image, "resources": {}})
+        pods: dict[str, dict[str, Any]] = {}
+        for sandbox in sorted(sandboxes, key=lambda each: -each.created_at):
+            if sandbox.ready or running[sandbox.id]:
+                metadata = {"name": sandbox.name, "namespace": sandbox.namespace, "uid": sandbox.uid}
+                pod = pods.setdefault(sandbox.uid, {"metadata": metadata, "spec": {"containers": []}, "status": {}})
+                pod["spec"]["containers"] += running[sandbox.id]
+        return list(pods.values())
 
     async def _resource_metrics(self) -> list[prometheus.Family]:
         try:
@@ -323,6 +341,7 @@ class Handlers:
             disk_available=machine.disk_available,
             pids=machine.pids,
             pids_max=machine.pids_max,
+            rss=machine.memory_rss if facts.real else sum(pod.rss for pod in pods),
         )
 
 
@@ -362,6 +381,10 @@ def _text(code: int, text: str) -> Whole:
 
 def _json(value: Any) -> Whole:
     return Whole(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
+
+
+def _pod_list(items: Sequence[Mapping[str, Any]]) -> Whole:
+    return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
 
 
 def _metrics(text: str) -> Whole:

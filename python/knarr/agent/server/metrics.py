@@ -57,6 +57,10 @@ class PodUsage:
         return sum(stats.working_set for _, stats in self.containers)
 
     @property
+    def rss(self) -> int:
+        return sum(stats.rss for _, stats in self.containers)
+
+    @property
     def at(self) -> int:
         return max((stats.at for _, stats in self.containers), default=0)
 
@@ -76,6 +80,7 @@ class NodeUsage:
     disk_available: int
     pids: int
     pids_max: int
+    rss: int
 
 
 def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
@@ -244,6 +249,7 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
                 "availableBytes": node.memory - node.working_set,
                 "usageBytes": node.working_set,
                 "workingSetBytes": node.working_set,
+                "rssBytes": node.rss,
             },
             "fs": {
                 "time": now,
@@ -268,7 +274,7 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
             "usageNanoCores": sum(s.nano_cores for _, s in pod.containers),
             "usageCoreNanoSeconds": pod.cpu_ns,
         },
-        "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": sum(s.rss for _, s in pod.containers)},
+        "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": pod.rss},
         "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
     }
     if pod.volumes:
