@@ -1,7 +1,7 @@
 """Tells external load balancers whether to use this node: for any Service (port 10256), and for one that needs ready
-endpoints here (its `healthCheckNodePort`).
+endpoints here (its `healthCheckNodePort`). Tells the host's own programs the proxy's mode and metrics (port 10249).
 
-Source: kube-proxy 1.34, `pkg/proxy/healthcheck/{proxy,service}_health.go`.
+Source: kube-proxy 1.34, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
 """
 
 from __future__ import annotations
@@ -16,11 +16,15 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Any
 
+from knarr.kits import prometheus
+from knarr.network import metrics
 from knarr.network.services import Backends, Key, Service
 
 log = logging.getLogger("knarr.network")
 
 PROXY_PORT = 10256
+STATUS_PORT = 10249
+"""On loopback only, because it has no authentication."""
 REQUEST_SECONDS_MAX = 10.0
 UPDATE_SECONDS_MAX = 60.0
 """The proxy is unhealthy once an update of the kernel's table has been failing for this long."""
@@ -46,10 +50,14 @@ def local_endpoints(services: Iterable[Service], backends: Mapping[Key, Backends
 
 @dataclass(slots=True)
 class HealthPorts:
-    """One HTTP server for each port. Closes them all on exit. proxy_port: 0 for none. clock: monotonic seconds."""
+    """One HTTP server for each port. Closes them all on exit.
+
+    proxy_port, status_port: 0 for none. clock: monotonic seconds.
+    """
 
     proxy_port: int = 0
     clock: Callable[[], float] = time.monotonic
+    status_port: int = 0
     counts: dict[int, tuple[Key, int]] = field(default_factory=dict)
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)
@@ -73,13 +81,14 @@ class HealthPorts:
     async def apply(self, counts: dict[int, tuple[Key, int]]) -> None:
         """Answer on these ports and the proxy's. A port that another program uses is tried again with the next call."""
         self.counts, self.updating_since, self.updated = counts, None, _now()
-        ports = {*counts, self.proxy_port} - {0}
+        ports = {*counts, self.proxy_port, self.status_port} - {0}
         for port in self.servers.keys() - ports:
             self.servers.pop(port).close()
         self.refused &= ports
         for port in ports - self.servers.keys():
+            host = "127.0.0.1" if port == self.status_port else None
             try:
-                self.servers[port] = await asyncio.start_server(self._serve(port), port=port)
+                self.servers[port] = await asyncio.start_server(self._serve(port), host, port)
                 self.refused.discard(port)
             except OSError as error:
                 if port not in self.refused:
@@ -101,6 +110,8 @@ class HealthPorts:
         return answer
 
     def _response(self, port: int, path: bytes) -> bytes:
+        if port == self.status_port:
+            return _status_response(path)
         healthy = self.updating_since is None or self.clock() - self.updating_since < UPDATE_SECONDS_MAX
         if port != self.proxy_port:
             (namespace, name), endpoints = self.counts[port]
@@ -113,6 +124,15 @@ class HealthPorts:
         return _encode(_status(healthy), body) if path == b"/livez" else _encode(HTTPStatus.NOT_FOUND, {})
 
 
+def _status_response(path: bytes) -> bytes:
+    if path == b"/metrics":
+        text = prometheus.text(each.family() for each in metrics.ALL)
+        return _encode_text(HTTPStatus.OK, prometheus.CONTENT_TYPE, text)
+    found = {b"/proxyMode": "nftables", b"/healthz": "ok"}.get(path)
+    status = HTTPStatus.OK if found else HTTPStatus.NOT_FOUND
+    return _encode_text(status, "text/plain; charset=utf-8", found or "404 page not found\n")
+
+
 def _now() -> str:
     return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
@@ -122,10 +142,14 @@ def _status(good: bool) -> HTTPStatus:
 
 
 def _encode(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
-    body = json.dumps(content, indent=4).encode()
+    return _encode_text(status, "application/json", json.dumps(content, indent=4), *headers)
+
+
+def _encode_text(status: HTTPStatus, content_type: str, text: str, *headers: str) -> bytes:
+    body = text.encode()
     head = [
         f"HTTP/1.1 {status.value} {status.phrase}",
-        "Content-Type: application/json",
+        f"Content-Type: {content_type}",
         "X-Content-Type-Options: nosniff",
         *headers,
         f"Content-Length: {len(body)}",

@@ -16,7 +16,7 @@ from typing import Any, Protocol
 from knarr.client import Client, Resource
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.elements import Desired, Elements, Numbering, element_count, elements_of
-from knarr.network.health import PROXY_PORT, HealthPorts, is_eligible, local_endpoints
+from knarr.network.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible, local_endpoints
 from knarr.network.metrics import SyncTimer
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.reconcile import reconcile
@@ -213,7 +213,7 @@ class Proxy:
 
     async def run(self) -> None:
         """Watch the API until cancelled."""
-        async with asyncio.TaskGroup() as tasks, HealthPorts(PROXY_PORT) as health:
+        async with asyncio.TaskGroup() as tasks, HealthPorts(PROXY_PORT, status_port=STATUS_PORT) as health:
             for informer in self._informers:
                 tasks.create_task(informer.run())
             await self.services.informer.synced.wait()

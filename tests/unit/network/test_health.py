@@ -8,18 +8,19 @@ import json
 import socket
 
 from knarr.network.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
+from knarr.network.metrics import SYNC
 from knarr.network.services import Backends, Endpoint, Service, Slice
 
 KEY = ("d", "web")
 
 
-async def ask(port: int, path: str = "/healthz") -> tuple[int, dict[str, str], dict[str, object]]:
+async def ask(port: int, path: str = "/healthz") -> tuple[int, dict[str, str], str]:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(f"GET {path} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
     head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
     writer.close()
     status, *lines = head.split("\r\n")
-    return int(status.split()[1]), dict(line.split(": ", 1) for line in lines), json.loads(body)
+    return int(status.split()[1]), dict(line.split(": ", 1) for line in lines), body
 
 
 def free_port() -> int:
@@ -36,7 +37,7 @@ async def test_a_port_says_how_many_endpoints_are_here() -> None:
         await health.apply(local_endpoints([service], {KEY: behind}))
         code, headers, told = await ask(port)
         assert (code, headers["X-Load-Balancing-Endpoint-Weight"]) == (200, "1")
-        assert told == {
+        assert json.loads(told) == {
             "service": {"namespace": "d", "name": "web"},
             "localEndpoints": 1,
             "serviceProxyHealthy": True,
@@ -71,3 +72,19 @@ async def test_the_proxys_port_fails_when_updates_do_and_drains_a_node_that_will
             health.begin_update(is_eligible(node))
             await health.apply({})
             assert await codes() == [503, 200, 404]
+
+
+async def test_the_status_port_is_on_loopback_and_opens_once_it_is_free() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        async with HealthPorts(status_port=port) as health:
+            await health.apply({})
+            assert not health.servers
+            taken.close()
+            await health.apply({})
+            assert [each.getsockname() for each in health.servers[port].sockets] == [("127.0.0.1", port)]
+            assert (await ask(port, "/proxyMode"))[::2] == (200, "nftables")
+            assert (await ask(port, "/healthz"))[::2] == (200, "ok")
+            SYNC.start("IPv4")
+            assert "kubeproxy_sync_proxy_rules_duration_seconds_count" in (await ask(port, "/metrics"))[2]
+            assert (await ask(port, "/configz"))[0] == 404
