@@ -110,3 +110,13 @@ async def test_nodes_use_the_masters_that_respond_and_may_be_loaded(
     client.request.return_value = json.dumps({"ports": [{"port": 6443}], "endpoints": endpoints})
     found = await masters.with_all_masters(client, Connection(("https://balancer",)), elsewhere)
     assert list(found.servers) == ([f"https://{address}:6443" for address in used] or ["https://balancer"])
+
+
+async def test_masters_on_one_machine_are_used_at_their_own_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(masters, "_responds", AsyncMock(return_value=True))
+    client: Any = AsyncMock()
+    members = [{"address": "127.0.0.2:6444"}, {"address": "127.0.0.3:7444"}]
+    endpoints = [{"addresses": ["127.0.0.2", "127.0.0.3"]}]
+    client.request.return_value = json.dumps({"ports": [{"port": 6443}], "endpoints": endpoints, "members": members})
+    found = await masters.with_all_masters(client, Connection(("https://balancer",)), elsewhere=True)
+    assert found.servers == ("https://127.0.0.2:6443", "https://127.0.0.3:7443")
