@@ -21,17 +21,20 @@ from clusters import COMMAND_SECONDS, KNARR, Cluster, Done, run
 CGROUPS = Path("/sys/fs/cgroup")
 RUN_DIRS = ("/run", "/var/run", "/tmp", "/var/tmp", "/var/lib", "/var/lib/cni", "/var/lib/cni/results", "/dev/shm")
 SHIM_SOCKETS = Path("/run/containerd/s")
+SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
 
 
 @dataclass
 class HostCluster(Cluster):
-    """A cluster whose commands run in a network namespace."""
+    """A cluster whose commands run in a network namespace. hostname: what they see, if not the machine's."""
 
     namespace: str = ""
+    hostname: str = ""
 
     @property
     def prefix(self) -> tuple[str, ...]:
-        return ("nsenter", f"--net=/run/netns/{self.namespace}") if self.namespace else ()
+        network = ("nsenter", f"--net=/run/netns/{self.namespace}") if self.namespace else ()
+        return (*network, "unshare", "--uts", "sh", "-c", SET_HOSTNAME, self.hostname) if self.hostname else network
 
     def up(self, timeout: float = COMMAND_SECONDS) -> Done:
         return run(

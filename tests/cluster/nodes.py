@@ -15,11 +15,12 @@ from .hosts import HostCluster
 def joined(
     first: Cluster, folder: Path, name: str, address: str, namespace: str = "", *, master: bool = False
 ) -> Iterator[HostCluster]:
-    """`knarr join` as a user types it. The node has the same runtime as the first one. namespace: the host's network
-    namespace; None for a hollow node."""
+    """`knarr join` as a user types it. The node has the same runtime as the first one, and a hostname of its own if
+    that has one. namespace: the host's network namespace; empty for a hollow node."""
     from knarr.kits.certificates import key_hash
 
-    made = HostCluster(folder, address, first.port, first.runtime, node=name, namespace=namespace)
+    hostname = name if isinstance(first, HostCluster) and first.hostname else ""
+    made = HostCluster(folder, address, first.port, first.runtime, node=name, namespace=namespace, hostname=hostname)
     role = ["--master"] if master else []
     token = run(KNARR, "token", "create", *role, "--data-dir", first.data_dir)
     assert token.code == 0, token.err

@@ -22,7 +22,7 @@ from knarr.cluster.pki import ensure_authority
 from knarr.kits.oci import add_directory, add_file, add_link
 
 from bench.programs import program
-from deploy.images.build import busybox_files, find_busybox
+from deploy.images.build import busybox_files, find_busybox, shared_libraries
 
 Fill = Callable[[tarfile.TarFile], None]
 
@@ -94,18 +94,22 @@ def build(debian_root: Path, out: Path) -> None:
     shell = archive.layer(files({**scripts, "bin/bash-static": Path("/bin/bash-static").read_bytes()}, 0o755))
     busybox = [archive.layer(busybox_files(Path(find_busybox() or "busybox"))), shell]
     page = archive.layer(files({f"{HTDOCS}/index.html": b"<html><body><h1>It works!</h1></body></html>\n"}))
+    # A test copies kubectl into httpd, and conda-forge's build of it needs the dynamic loader.
+    libraries = {str(path.relative_to("/")): path.read_bytes() for path in shared_libraries(Path("/bin/sh"))}
+    httpd = [*busybox, page, archive.layer(files(libraries, 0o755))]
     setuid = archive.layer(files({"usr/local/bin/nnp": program("nonewprivs").read_bytes()}, 0o6755))
 
     archive.image(f"{PREFIX}/agnhost:2.56", agnhost, Entrypoint=["/agnhost"], Cmd=["pause"])
     archive.image(f"{PREFIX}/busybox:1.37.0-1", busybox, Cmd=["sh"])
     archive.image(f"{PREFIX}/jessie-dnsutils:1.7", [debian], Cmd=["bash"])
     archive.image(f"{PREFIX}/nonewprivs:1.3", [*busybox, setuid], Cmd=["nnp"])
+    archive.image(f"{PREFIX}/nonroot:1.4", busybox, Cmd=["sh"], User="1234")
     sample = archive.layer(files({"sample-apiserver": program("sample-apiserver").read_bytes()}, 0o755))
     archive.image(f"{PREFIX}/sample-apiserver:1.29.2", [*busybox, sample], Entrypoint=["/sample-apiserver"])
     etcd = archive.layer(files({"usr/local/bin/etcd": program("etcd").read_bytes()}, 0o755))
     archive.image("registry.k8s.io/etcd:3.6.4-0", [debian, etcd], Cmd=["etcd"])
     for name in ("httpd:2.4.38-4", "httpd:2.4.39-4", "nginx:1.14-4", "nginx:1.15-4"):
-        archive.image(f"{PREFIX}/{name}", [*busybox, page], Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
+        archive.image(f"{PREFIX}/{name}", httpd, Cmd=["/bin/busybox", "httpd", "-f", "-h", f"/{HTDOCS}"])
     for name in ("kitten", "nautilus"):
         data = archive.layer(files({"data.json": json.dumps({"image": f"{name}.jpg"}).encode()}))
         archive.image(f"{PREFIX}/{name}:1.7", [*agnhost, data], Entrypoint=["/agnhost"], Cmd=["test-webserver"])

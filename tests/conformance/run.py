@@ -87,6 +87,7 @@ def parse_options() -> argparse.Namespace:
     selection.add_argument("--list", type=Path, default=PASSES)
     selection.add_argument("--focus")
     parser.add_argument("--masters", type=int, choices=(1, 3), default=3)
+    parser.add_argument("--nodes", type=int, default=0)
     parser.add_argument("--procs", type=int, default=6)
     parser.add_argument("--record", action="store_true")
     parser.add_argument("--out", type=Path, default=CACHE / "last-run")
@@ -101,7 +102,7 @@ def main() -> int:
     out, origin = options.out.resolve(), results.Origin.now("sh tests/conformance.sh --all")
     names = [] if options.all or options.focus else options.list.read_text().splitlines()
     focus = [re.escape(name) for name in names] or [options.focus or r"\[Conformance\]"]
-    nodes = int(options.masters == 1)  # masters run pods too, and some tests need a second host
+    nodes = options.nodes or int(options.masters == 1)  # masters run pods too, and some tests need a second host
     exit_on_sigterm()
     with (
         tempfile.TemporaryDirectory(prefix="knarr-conformance-") as scratch,
@@ -109,10 +110,13 @@ def main() -> int:
     ):
         try:
             master = hosts[options.masters - 1]  # of several, one that does not lead at first
+            workers = hosts[options.masters :] if options.nodes else hosts
             for host in hosts:  # some tests need three zones
-                done = master.kubectl("label", "node", host.node, f"topology.kubernetes.io/zone=zone-of-{host.node}")
-                assert done.code == 0, done.err
-            suite = Suite(master.prefix, master.kubeconfig, len(hosts))
+                if host in workers:
+                    master.ok("label", "node", host.node, f"topology.kubernetes.io/zone=zone-of-{host.node}")
+                else:
+                    master.ok("taint", "node", host.node, "node-role.kubernetes.io/control-plane:NoSchedule")
+            suite = Suite(master.prefix, master.kubeconfig, len(workers))
             reasons = run_all(suite, focus, options.procs, out)
         finally:
             for host in hosts:
