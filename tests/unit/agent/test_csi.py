@@ -27,9 +27,9 @@ from knarr.agent.volumes import Context, PodVolumes, Token
 from knarr.agent.volumes.csi import grpc_calls, manager, registry, statistics
 from knarr.agent.volumes.csi.expansion import CLAIMS, VOLUMES
 from knarr.agent.volumes.csi.manager import ATTACHMENTS, CsiManager
-from knarr.agent.volumes.csi.node_info import CSI_NODES, NODE_IDS, NODES
+from knarr.agent.volumes.csi.node_info import CSI_NODES, NODE_IDS, NODES, announce
 from knarr.agent.volumes.csi.volume import DRIVERS, SECRETS
-from knarr.client import HttpClient, NotFound, load_kubeconfig
+from knarr.client import ConnectionFailed, HttpClient, NotFound, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
 from knarr.kits.csi_names import attachment_name
 from knarr.kits.tasks import TaskSet
@@ -184,6 +184,36 @@ async def test_a_driver_is_listed_while_its_socket_exists(node: Node) -> None:
     await node.server.stop(None)
     await node.start_agent()
     await until_drivers(node)
+
+
+@pytest.mark.parametrize("is_response_lost", [False, True])
+async def test_a_driver_that_leaves_during_its_registration_is_withdrawn(
+    node: Node, monkeypatch: pytest.MonkeyPatch, is_response_lost: bool
+) -> None:
+    sockets, scans = registry.sockets, []
+    has_left = asyncio.Event()
+
+    def scan(directory: Path) -> Any:
+        scans.append(sockets(directory))
+        return scans[-1]
+
+    async def announce_and_leave(client: HttpClient, name: str, drivers: Any) -> None:
+        await announce(client, name, drivers)
+        if drivers:
+            (node.root / "plugins_registry" / "driver.sock").unlink()
+            has_left.set()
+            await until(lambda: not scans[-1])
+            if is_response_lost:
+                raise ConnectionFailed("injected")
+
+    await node.stop_agent()
+    monkeypatch.setattr(registry, "sockets", scan)
+    monkeypatch.setattr(manager, "announce", announce_and_leave)
+    await node.start_agent()
+    await node.start_driver()
+    await until(has_left.is_set)
+    await until_drivers(node)
+    assert node.csi.registered(node.name) is None
 
 
 @pytest.mark.parametrize(

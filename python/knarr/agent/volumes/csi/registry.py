@@ -56,6 +56,7 @@ class Registry:
         self._directory, self._announce, self._changed = directory, announce, changed
         self._registered: dict[Socket, Driver] = {}
         self._announcing = asyncio.Lock()
+        self._is_stale = False  # the API may list a driver that is not registered
 
     @property
     def drivers(self) -> dict[str, Driver]:
@@ -67,29 +68,31 @@ class Registry:
         tasks = TaskSet("csi-registration")
         known: dict[Socket, asyncio.Task[None]] = {}
         self._registered.clear()
+        self._is_stale |= announced
         try:
             while True:
                 found = sockets(self._directory)
                 for socket in known.keys() - found:
-                    known.pop(socket).cancel()
-                    announced |= self._registered.pop(socket, None) is not None
+                    # Wait for an announcement in progress. A cancelled request could still arrive after the withdrawal.
+                    async with self._announcing:
+                        known.pop(socket).cancel()
+                        self._is_stale |= self._registered.pop(socket, None) is not None
                 for socket in found - known.keys():
                     known[socket] = tasks.spawn(self._keep_registering(socket), socket.path.name)
                 # The first pause lets drivers that are still there register again before they would be withdrawn.
                 await asyncio.sleep(SCAN_SECONDS)
-                if announced:
-                    announced = not await self._withdraw()
+                if self._is_stale:
+                    await self._withdraw()
         finally:
             await tasks.close()
 
-    async def _withdraw(self) -> bool:
+    async def _withdraw(self) -> None:
         try:
             async with self._announcing:
                 await self._announce(self.drivers)
+                self._is_stale = False
         except (ApiError, VolumeError) as error:
             log.warning("could not update the node's list of CSI drivers: error=%s", error)
-            return False
-        return True
 
     async def _keep_registering(self, socket: Socket) -> None:
         backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
@@ -106,7 +109,11 @@ class Registry:
         try:
             driver = await _describe(socket.path, info)
             async with self._announcing:
-                await self._announce({**self.drivers, driver.name: driver})
+                try:
+                    await self._announce({**self.drivers, driver.name: driver})
+                except ApiError:
+                    self._is_stale = True  # some of its writes may have succeeded
+                    raise
                 self._registered[socket] = driver
         except (ApiError, VolumeError) as error:
             with suppress(DriverError):  # node-driver-registrar exits instead of responding
