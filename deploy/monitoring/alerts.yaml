@@ -158,9 +158,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The certificate {{ $labels.name }} of {{ $labels.node }} expires within 30 days, or cannot be read."
+      # Attempts that hang fail 11 minutes apart, so the window is longer than that. One failure alone fires nothing.
       - alert: KnarrCertificateRenewalFailing
-        expr: increase(kubelet_server_expiration_renew_errors[10m]) > 0
-        for: 15m
+        expr: increase(kubelet_server_expiration_renew_errors[15m]) > 0
+        for: 20m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} could not renew its certificates; `knarr certs renew` there says why."

@@ -12,13 +12,16 @@ import re
 import subprocess
 import sys
 import tempfile
+from collections import Counter
 from pathlib import Path
+
+from knarr.cluster.supervisor import RENEWAL_RETRY_SECONDS, RENEWAL_SECONDS_MAX
 
 RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "alerts.yaml"
 API, NODE = 'job="apiserver"', 'job="kubelet", metrics_path="/metrics"'
 GETS = f'apiserver_request_duration_seconds_bucket{{{API}, resource="pods", verb="GET"'
 
-# A value, or FIRST+STEP for one that changes each minute.
+# A value, FIRST+STEP for one that changes each minute, or the values of all minutes.
 HEALTHY = {
     f"up{{{API}}}": "1",
     f"up{{{NODE}}}": "1",
@@ -37,6 +40,7 @@ HEALTHY = {
     "knarr_store_filesystem_available_bytes": "50",
     "knarr_store_filesystem_size_bytes": "100",
     "knarr_store_audit_failures_total": "0",
+    "knarr_backup_last_success_timestamp_seconds": "0",  # a new cluster
     "knarr_backup_overdue": "0",
     "knarr_backup_failing": "0",
     f'apiserver_request_total{{{API}, code="200"}}': "0+100",
@@ -58,6 +62,8 @@ HEALTHY = {
     "kubelet_server_expiration_renew_errors": "1",
     'apiserver_client_certificate_expiration_seconds_bucket{le="604800"}': "7",
 }
+MINUTES = range(61)
+HUNG_RENEWALS = " ".join(str(int(60 * at // (RENEWAL_SECONDS_MAX + RENEWAL_RETRY_SECONDS))) for at in MINUTES)
 FAULTS = [
     ("KnarrAPIServerDown", {f"up{{{API}}}": "0"}),
     (
@@ -87,25 +93,36 @@ FAULTS = [
     ("KnarrVolumeInodesFillingUp", {"kubelet_volume_stats_inodes_free": "1"}),
     ("KnarrCertificateExpiring", {'knarr_certificate_expiration_timestamp_seconds{job="kubelet"}': "0"}),
     ("KnarrCertificateRenewalFailing", {"kubelet_server_expiration_renew_errors": "0+1"}),
+    ("KnarrCertificateRenewalFailing", {"kubelet_server_expiration_renew_errors": HUNG_RENEWALS}),
     ("KnarrClientCertificateExpiring", {'apiserver_client_certificate_expiration_seconds_bucket{le="604800"}': "0+1"}),
 ]
-WITHOUT_INODES = {"kubelet_volume_stats_inodes_free": "0", "kubelet_volume_stats_inodes": "0"}
+HARMLESS = [
+    {},
+    {"kubelet_volume_stats_inodes_free": "0", "kubelet_volume_stats_inodes": "0"},
+    {"kubelet_server_expiration_renew_errors": " ".join(str(int(at > 20)) for at in MINUTES)},
+]
+
+
+def values(text: str) -> str:
+    return text if " " in text else f"{text}+0x60" if text.isdigit() else f"{text}x60"
 
 
 def case(alert: str | None, changed: dict[str, str]) -> dict[str, object]:
+    """An alert must fire all through the last ten minutes. Without one, none may ever have fired."""
     assert changed.keys() <= HEALTHY.keys(), changed
-    series = [
-        {"series": name, "values": f"{value}+0x60" if value.isdigit() else f"{value}x60"}
-        for name, value in (HEALTHY | changed).items()
-    ]
+    series = [{"series": name, "values": values(text)} for name, text in (HEALTHY | changed).items()]
+    firing = 'ALERTS{alertstate="firing"}' if alert else 'count_over_time(ALERTS{alertstate="firing"}[1h])'
     expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
-    check = {"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "1h", "exp_samples": expected}
-    return {"name": alert or "healthy", "interval": "1m", "input_series": series, "promql_expr_test": [check]}
+    checks = [
+        {"expr": f"count by (alertname) ({firing})", "eval_time": f"{at}m", "exp_samples": expected}
+        for at in MINUTES[-10:]
+    ]
+    return {"name": alert or "healthy", "interval": "1m", "input_series": series, "promql_expr_test": checks}
 
 
 def main(promtool: str) -> None:
-    assert sorted(alert for alert, _ in FAULTS) == sorted(re.findall(r"alert: (\w+)", RULES.read_text()))
-    cases = [case(None, {}), case(None, WITHOUT_INODES), *(case(alert, changed) for alert, changed in FAULTS)]
+    assert not Counter(re.findall(r"alert: (\w+)", RULES.read_text())) - Counter(alert for alert, _ in FAULTS)
+    cases = [*(case(None, changed) for changed in HARMLESS), *(case(alert, changed) for alert, changed in FAULTS)]
     with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
         json.dump({"rule_files": [str(RULES)], "tests": cases}, file)
         file.flush()

@@ -144,6 +144,8 @@ def check_healthy(master: HostCluster) -> None:
     evaluated = [rule for group in get(master, "rules")["groups"] for rule in group["rules"]]
     assert [rule for rule in evaluated if rule["health"] != "ok"] == []
     assert query(master, "count_over_time(ALERTS[1m])") == [], "an alert has been pending"
+    assert len(query(master, "min_over_time(knarr_backup_last_success_timestamp_seconds[1h]) == 0")) == 3
+    assert query(master, 'count_over_time(ALERTS{alertname=~"KnarrBackup.*"}[1h])') == [], "before the first backup"
 
 
 def run(masters: list[HostCluster], disk: Path) -> None:
