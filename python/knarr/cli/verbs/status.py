@@ -88,11 +88,12 @@ def masters(found: dict[str, Any]) -> list[str]:
     members, cluster = found["members"], found["cluster"]
     if len(members) < 2:
         return []
-    term, size = cluster["standing"]["term"], cluster["live_bytes"] / (1 << 20)
-    lines = [f"masters     {len(members)}, term {term}, {size:.0f} MiB"]
+    standing, size = cluster["standing"], cluster["live_bytes"] / (1 << 20)
+    follows = not standing["leads"] and standing["leader"] is not None  # then it hears only from the leader
+    lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         behind = f", {each['lag']} entries behind" if each["lag"] else ""
-        silent = "" if each["heard"] else ", not responding"
+        silent = "" if each["heard"] or (follows and not each["leads"]) else ", not responding"
         lines.append(f"            {each['name']} at {each['address']} ({role}{behind}{silent})")
     return lines
