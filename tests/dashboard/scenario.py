@@ -237,6 +237,35 @@ def test_a_user_without_rights_sees_what_is_missing_and_then_what_is_granted(bro
         expect(first_cells(page)).to_have_text(["huge", pod])
 
 
+@pytest.mark.parametrize(
+    ("route", "link", "response"),
+    [
+        ("overview", "", {"status": 500}),
+        ("table", "pods", {"status": 500}),
+        ("kinds", "pods", {"status": 500}),
+        ("object", "nodes?name=node-1", {"json": {}}),
+    ],
+)
+def test_an_internal_error_takes_the_place_of_loading(browser, url, route, link, response):
+    """A real response that is made to look incomplete comes first, where there is such a thing."""
+    requests = []
+
+    def respond(intercepted):
+        requests.append(intercepted)
+        if len(requests) > 1 or route not in ("overview", "table"):
+            return intercepted.fulfill(**response)
+        data = intercepted.fetch().json()
+        data.get("nodes", data).update(complete=False, names=[], rows=[], matching=0)
+        intercepted.fulfill(json=data)
+
+    with new_page(browser, url) as page:
+        page.route(f"**/data/{route}*", respond)
+        page.goto(url)
+        page.goto(f"#/{link}")
+        expect(page.get_by_role("alert")).to_contain_text("failed")
+        expect(page.locator("main")).not_to_contain_text("loading", ignore_case=True)
+
+
 def test_the_page_reports_an_outage_of_the_master_and_continues_after_its_restart(page, real, client):
     client.create(widget("before", 1, "default"))
     page.goto("#/widgets.example.com?namespace=default")

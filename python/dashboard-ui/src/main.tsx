@@ -1,5 +1,5 @@
-import { render } from "preact";
-import { useEffect, useMemo } from "preact/hooks";
+import { type ComponentChildren, render } from "preact";
+import { useEffect, useErrorBoundary, useMemo } from "preact/hooks";
 import { Loading, Message, Problem } from "./components/basics";
 import { Header, Help, Sidebar } from "./components/frame";
 import { dataUrl, rejectedToken, usePoll } from "./data";
@@ -15,10 +15,17 @@ import { ObjectPage } from "./views/object";
 import { OverviewPage } from "./views/overview";
 import { SearchPage } from "./views/search";
 
-function Page({ page, params, kinds }: Route & { kinds?: Kind[] }) {
+/** Without this, an exception while rendering would leave the previous content, which may be "Loading". */
+function Boundary({ children }: { children: ComponentChildren }) {
+  const [error] = useErrorBoundary();
+  return error ? <Message tone="bad">This page failed: {`${error}`}</Message> : children;
+}
+
+/** failed: the banner shows an error. */
+function Page({ page, params, kinds, failed }: Route & { kinds?: Kind[]; failed: boolean }) {
   if (page === "") return <OverviewPage params={params} />;
   if (page === "logs") return <SearchPage params={params} />;
-  if (!kinds) return <Loading />;
+  if (!kinds) return failed ? null : <Loading />;
   if (page === "kinds") return <KindsPage params={params} />;
   const kind = kinds.find((each) => each.id === page);
   if (!kind) return <Message tone="bad">This cluster has no resource “{page}”.</Message>;
@@ -42,7 +49,9 @@ function Dashboard() {
         <Header page={page} params={params} connected={!cluster.error} />
         <main>
           {error && <Problem failure={error} banner />}
-          <Page page={page} params={params} kinds={kinds.data} />
+          <Boundary key={`${page}/${params.name}`}>
+            <Page page={page} params={params} kinds={kinds.data} failed={!!error} />
+          </Boundary>
         </main>
       </div>
       <Help />

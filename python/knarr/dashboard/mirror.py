@@ -11,7 +11,7 @@ from knarr.client.errors import ApiError, Expired
 from knarr.client.http import HttpClient
 from knarr.client.informer import Informer, Sink
 from knarr.client.protocol import Object, Resource
-from knarr.dashboard.sources import error_json
+from knarr.dashboard.sources import as_api_error, error_json
 
 _PAGE: Final = 1000
 _RETRY_SECONDS: Final = 2.0
@@ -46,15 +46,16 @@ class Mirror:
         self._informer = Informer(http, resource, store, page=_PAGE, consistent=True, **options)
 
     async def run(self) -> None:
+        error = None
         while True:
             try:
                 await self._list()
                 await self._watch()
-            except Expired:
-                await asyncio.sleep(_RETRY_SECONDS)
-            except ApiError as error:
-                self.error = error
-                self.ready.set()
+            except BaseException as failure:  # noqa: BLE001 - a panic in the core is no Exception
+                error = as_api_error(failure, error)
+                if not (isinstance(error, Expired) and self.complete):  # the next list repairs that
+                    self.error = error
+                    self.ready.set()
                 await asyncio.sleep(max(_RETRY_SECONDS, error.retry_after or 0))
 
     async def _list(self) -> None:

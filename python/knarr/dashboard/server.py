@@ -23,7 +23,7 @@ from knarr.client.errors import ApiError, InputError
 from knarr.client.http import HttpClient
 from knarr.dashboard.api import Api
 from knarr.dashboard.logs import Batches
-from knarr.dashboard.sources import error_json
+from knarr.dashboard.sources import as_api_error, error_json
 
 ADDRESS: Final = "127.0.0.1"
 # any port, because a tunnel of ssh may have another one
@@ -97,8 +97,10 @@ async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamRespo
                     await send(batch)
         except InputError as error:
             await send([{"error": {"code": 400, "message": str(error)}}])
-        except ApiError as error:
-            await send([{"error": error_json(error)}])
+        except ConnectionError:
+            raise
+        except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception
+            await send([{"error": error_json(as_api_error(error))}])
     return response
 
 

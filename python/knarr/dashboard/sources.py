@@ -38,6 +38,19 @@ def error_json(error: ApiError | None) -> Object | None:
     return None if error is None else {"code": error.code, "message": str(error)}
 
 
+def as_api_error(error: BaseException, previous: ApiError | None = None) -> ApiError:
+    """What the page shows for any failure; otherwise it would wait for ever. An unexpected one is logged, unless it
+    repeats the previous one. Raises `error` if it is a cancellation or an exit."""
+    if isinstance(error, ApiError):
+        return error
+    if isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit | GeneratorExit):
+        raise error
+    message = f"knarr dashboard failed: {describe_error(error)}"
+    if previous is None or previous.message != message:
+        _log.error(message, exc_info=error)
+    return ApiError(500, "InternalError", message)
+
+
 @dataclass
 class _Running:
     source: Source
@@ -94,13 +107,8 @@ class Polled(Generic[T]):
             began = time.monotonic()
             try:
                 self.value, self.error = await self._fetch(), None
-            except ApiError as error:
-                self.value, self.error = None, error
-            except Exception as error:  # noqa: BLE001 - without a result, the page would wait for ever
-                message = f"knarr dashboard failed: {describe_error(error)}"
-                if self.error is None or self.error.message != message:
-                    _log.exception(message)
-                self.value, self.error = None, ApiError(500, "InternalError", message)
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception
+                self.value, self.error = None, as_api_error(error, self.error)
             self.ready.set()
             factor = 0 if self._cheap else 1 if self.error else _COST_FACTOR  # a timeout must not cause a long pause
             await asyncio.sleep(max(self._seconds, (time.monotonic() - began) * factor))

@@ -7,12 +7,13 @@ import re
 import socket
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from unittest.mock import AsyncMock
+from unittest.mock import Mock, patch
 
 import aiohttp
 import pytest
 from clusters import KNARR, run
 from knarr import Cluster
+from knarr.client.errors import Expired
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.looping import Looping
@@ -275,14 +276,43 @@ async def test_stopping_ends_a_stream_that_follows_logs(cluster):
             await response.read()
 
 
-async def test_an_unexpected_failure_is_shown_in_place_of_the_result(dashboard, monkeypatch):
-    monkeypatch.setattr("knarr.dashboard.api.diagnose_all", AsyncMock(side_effect=KeyError("spec")))
+class PanicError(BaseException):
+    """Like a panic in the core."""
 
-    async def failure():
-        return (await dashboard.get("problems"))["error"]
 
-    error = await until(failure)
-    assert error["code"] == 500 and "spec" in error["message"]
+@pytest.mark.parametrize("failure", [KeyError("spec"), PanicError("spec")])
+@pytest.mark.parametrize(
+    ("broken", "route", "parts"),
+    [
+        ("api.diagnose_all", "problems", [None]),
+        ("tables.Rows.page", "table", [None]),
+        ("overview._Projection.page", "overview", ["nodes", "pods"]),
+        ("logs.search", "search", [None]),
+    ],
+)
+async def test_an_unexpected_failure_is_shown_in_place_of_the_result(
+    dashboard, monkeypatch, broken, route, parts, failure
+):
+    monkeypatch.setattr(f"knarr.dashboard.{broken}", Mock(side_effect=failure))
+
+    async def errors():
+        response = await dashboard.get(route, resource="pods")
+        found = [response.get(part, response)["error"] for part in parts]
+        return all(found) and found
+
+    for error in await until(errors):
+        assert error["code"] == 500 and "spec" in error["message"]
+
+
+async def test_a_table_shows_that_its_first_list_has_expired_and_recovers(dashboard, monkeypatch):
+    async def code():
+        return ((await dashboard.get("table", resource="pods"))["error"] or {}).get("code")
+
+    monkeypatch.setattr(mirror, "_RETRY_SECONDS", 0.05)
+    with patch("knarr.dashboard.tables.Rows.page", side_effect=Expired(410, "Expired", "too old")):
+        assert await until(code) == 410
+    await until(lambda: dashboard.names("pods"))
+    assert await code() is None
 
 
 async def test_sources_stop_when_they_are_idle_or_too_many():

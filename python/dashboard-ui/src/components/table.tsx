@@ -72,7 +72,7 @@ function Heading({ name, sort, descending }: { name: string; sort: string; desce
   );
 }
 
-function Toolbar({ params, standalone, data }: Props & { data?: TableWindow }) {
+function Toolbar({ params, standalone, data, failed }: Props & { data?: TableWindow; failed: boolean }) {
   return (
     <div class="toolbar">
       <input
@@ -92,7 +92,7 @@ function Toolbar({ params, standalone, data }: Props & { data?: TableWindow }) {
         <output class="muted">
           {params.filter && `${count(data.matching)} of `}
           {count(data.total)} {data.total === 1 ? "object" : "objects"}
-          {isLoading(data) && ", loading…"}
+          {!data.complete && !failed && ", loading…"}
         </output>
       )}
     </div>
@@ -180,7 +180,7 @@ export function Table(props: Props) {
 
   return (
     <>
-      <Toolbar {...props} data={data} />
+      <Toolbar {...props} data={data} failed={!!failure} />
       <Problem failure={failure} namespaced={props.standalone === "namespaced"} />
       <section
         class="card rows"

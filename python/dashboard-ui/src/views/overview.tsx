@@ -101,7 +101,7 @@ function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
   const aside = total > 0 && (
     <>
       <a href={href("nodes")}>
-        {count(total - down)} of {count(total)} ready{!nodes.complete && ", loading…"}
+        {count(total - down)} of {count(total)} ready{!nodes.complete && !nodes.error && ", loading…"}
       </a>
       <span class="segments">
         {LOADS.map(([name, title]) => (
@@ -124,7 +124,7 @@ function NodesCard({ nodes, load }: { nodes: Nodes; load: Load }) {
 export function OverviewPage({ params }: { params: Params }) {
   const url = dataUrl("overview");
   const { data, error } = usePoll(url, 2, url, isLoading);
-  if (!data) return error ? <Problem failure={error} /> : <Loading />;
+  if (!data || error?.code) return error ? <Problem failure={error} /> : <Loading />;
   const hasNoMetrics = data.usage.error && !data.usage.samples.length;
   const load = LOADS.find(([name]) => name === params.load)?.[0] ?? (hasNoMetrics ? "pods" : "cpu");
   const { namespace } = params;
