@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 
@@ -40,7 +39,7 @@ WEBHOOK_CONFIGURATIONS: Final = tuple(
 def at(item: Any, *path: str) -> Any:
     """The value of a nested field, or None. Custom resources can have any shape."""
     for field in path:
-        if not isinstance(item, Mapping):
+        if not isinstance(item, dict):  # several times faster than with Mapping
             return None
         item = item.get(field)
     return item
@@ -86,8 +85,11 @@ def conditions_of(item: Object) -> list[Object]:
 
 def condition(item: Object, type_: str, status: str = "") -> Object:
     """The condition of this type; empty if there is none, or if it has another status than the given one."""
-    found = next((each for each in conditions_of(item) if each["type"] == type_), {})
-    return found if not status or found.get("status") == status else {}
+    found = at(item, "status", "conditions")
+    for each in found if isinstance(found, list) else ():
+        if isinstance(each, dict) and each.get("type") == type_ and "status" in each:
+            return each if not status or each["status"] == status else {}
+    return {}
 
 
 def explanation(entry: Object) -> str:

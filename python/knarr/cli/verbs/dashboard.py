@@ -22,9 +22,12 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
 
     Open the URL that it prints. Whoever has that URL and can reach the port can read what you can."""
     import asyncio
+    import gc
 
+    from knarr.cli.role import COLLECT_AFTER
     from knarr.client.kubeconfig import ConfigError
 
+    gc.set_threshold(*COLLECT_AFTER)
     try:
         asyncio.run(_serve(_connection(kubeconfig, context_name or ""), port))
     except ConfigError as error:

@@ -27,9 +27,11 @@ def command(
     It follows owners and references down to the cause, and prints the evidence and what to do. It works with any
     Kubernetes cluster, only reads, and takes kubectl's global flags, such as --context. The exit code is 0 only if
     the result is healthy."""
+    import gc
     import json
 
     from knarr.cli.main import local_kubeconfig, write_utf8
+    from knarr.cli.role import COLLECT_AFTER
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
     from knarr.diagnosis.wording import printable
@@ -37,6 +39,7 @@ def command(
     from knarr.kubectl.flags import parse
     from knarr.kubectl.session import GLOBAL, Session
 
+    gc.set_threshold(*COLLECT_AFTER)
     try:
         line = parse(GLOBAL, [f"--namespace={namespace}", *arguments], command="knarr why")
     except UsageError as error:
