@@ -3,6 +3,10 @@ apiVersion: v1
 kind: Namespace
 metadata: {name: shop}
 ---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: guest, namespace: shop}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: web, namespace: shop}
@@ -23,6 +27,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: huge, namespace: shop}
 spec:
+  serviceAccountName: guest # the default one may not exist yet
   containers:
     - {name: c, image: "knarr.dev/busybox:1", resources: {requests: {cpu: "5000"}}}
 ---
@@ -34,10 +39,6 @@ stringData: {password: hunter2}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "<img src=x onerror=alert(1)>"}
----
-apiVersion: v1
-kind: ServiceAccount
-metadata: {name: guest, namespace: shop}
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
