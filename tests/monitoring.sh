@@ -1,7 +1,7 @@
 #!/bin/sh
 # Checks deploy/monitoring: each alert rule with promtool, and then a real Prometheus on three masters.
 # usage: sh tests/monitoring.sh
-# Needs root, micromamba for Prometheus, and Debian for promtool. It takes about five minutes.
+# Needs root, micromamba for Prometheus, and Debian for promtool. It takes about ten minutes.
 set -eu
 cd "$(dirname "$0")/.."
 . deploy/lib.sh
