@@ -24,6 +24,7 @@ IMPORTERS = {
     "apiserver/aggregation/monitor.py": "the documents that are read through them",
     "apiserver/encryption/manager.py": "the encryption of the store",
     "apiserver/encryption/state.py": "the record of its keys",
+    "apiserver/health.py": "the gateway's health checks",
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/metrics.py": "the metrics of the store",
     "apiserver/server.py": "the composition of the server",

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use knarr_authz::{Attributes, Decision, Target};
-use knarr_base::{BoxFuture, Term, User};
+use knarr_base::{BoxFuture, Term};
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::oidc::Configuration;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
@@ -31,6 +31,7 @@ use tokio::sync::{oneshot, watch};
 use crate::machinery::PyMachinery;
 use crate::response_stream::ResponseStream;
 use crate::runtime::{runtime, start_thread};
+use crate::user::{PyUser, user_of};
 
 /// Maximum number of cold requests that wait for Python. Beyond it, they fail immediately instead of piling up.
 const COLD_QUEUE: usize = 1_024;
@@ -38,55 +39,6 @@ const COLD_QUEUE: usize = 1_024;
 /// Threads that call handlers. Only one at a time can run Python code, so more threads help only handlers that wait for
 /// something else.
 const COLD_THREADS: usize = 16;
-
-/// The user who makes a request.
-#[pyclass(frozen, module = "knarr._core", name = "User")]
-pub(crate) struct PyUser(Arc<User>);
-
-#[pymethods]
-impl PyUser {
-    #[getter]
-    fn name(&self) -> &str {
-        &self.0.name
-    }
-
-    #[getter]
-    fn uid(&self) -> &str {
-        &self.0.uid
-    }
-
-    #[getter]
-    fn groups(&self) -> Vec<String> {
-        self.0.groups.clone()
-    }
-
-    #[getter]
-    fn extra(&self) -> BTreeMap<String, Vec<String>> {
-        self.0.extra.iter().cloned().collect()
-    }
-
-    fn __repr__(&self) -> String {
-        format!("User({:?}, groups={:?})", self.0.name, self.0.groups)
-    }
-}
-
-/// Reads any object with the attributes name, uid, groups and extra.
-fn user_of(object: &Bound<'_, PyAny>) -> PyResult<User> {
-    if let Ok(user) = object.cast::<PyUser>() {
-        return Ok(User::clone(&user.get().0));
-    }
-    let mut groups = Vec::new();
-    for group in object.getattr("groups")?.try_iter()? {
-        groups.push(group?.extract()?);
-    }
-    let mut extra = Vec::new();
-    for item in object.getattr("extra")?.call_method0("items")?.try_iter()? {
-        let (key, values): (String, Bound<'_, PyAny>) = item?.extract()?;
-        let values: PyResult<Vec<String>> = values.try_iter()?.map(|value| value?.extract()).collect();
-        extra.push((key, values?));
-    }
-    Ok(User { name: object.getattr("name")?.extract()?, uid: object.getattr("uid")?.extract()?, groups, extra })
-}
 
 /// A request for a cold route or a node's path.
 #[pyclass(frozen, module = "knarr._core", name = "ColdRequest")]

@@ -33,6 +33,7 @@ mod scheduler;
 mod snapshot;
 mod spdy;
 mod store;
+mod user;
 mod values;
 mod view;
 
