@@ -40,6 +40,11 @@ def group(config: Config) -> dict[str, Any]:
         return call(config, "GET", MEMBERS)
 
 
+def would_hear(standing: dict[str, Any], member: dict[str, Any]) -> bool:
+    """Whether this master would hear from that one if it worked. A follower hears only from the leader."""
+    return bool(standing["leads"] or standing["leader"] is None or member["leads"])
+
+
 def remove(config: Config, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Raises Refusal."""
     with failing_as(f"{name} cannot be removed"):

@@ -21,7 +21,8 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
-    members = group.group(load(data_dir))["members"]
+    found = group.group(load(data_dir))
+    members = found["members"]
     if output == "json":
         click.echo(json.dumps(members, indent=1))
         return
@@ -29,7 +30,8 @@ def list_(data_dir: str | None, output: str | None) -> None:
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         lag = "-" if each["lag"] is None else each["lag"]
-        click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{'yes' if each['heard'] else 'no':<7}{lag}")
+        heard = "yes" if each["heard"] else "no" if group.would_hear(found["standing"], each) else "-"
+        click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
 
 
 @command.command()

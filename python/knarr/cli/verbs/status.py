@@ -10,6 +10,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import audit_status, backup_status, encryption, lifecycle, login_status, security_status
 from knarr.cluster.config import load
+from knarr.cluster.group import would_hear
 from knarr.cluster.rotation_state import RETIRED
 
 
@@ -89,11 +90,10 @@ def masters(found: dict[str, Any]) -> list[str]:
     if len(members) < 2:
         return []
     standing, size = cluster["standing"], cluster["live_bytes"] / (1 << 20)
-    follows = not standing["leads"] and standing["leader"] is not None  # then it hears only from the leader
     lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         behind = f", {each['lag']} entries behind" if each["lag"] else ""
-        silent = "" if each["heard"] or (follows and not each["leads"]) else ", not responding"
+        silent = "" if each["heard"] or not would_hear(standing, each) else ", not responding"
         lines.append(f"            {each['name']} at {each['address']} ({role}{behind}{silent})")
     return lines
