@@ -24,6 +24,7 @@ from knarr.containerd import ArchiveError, Client, Container, Error, NotFound
 from knarr.containerd.api import task_events_pb2
 from knarr.containerd.archive import processors
 from knarr.kits.oci import Archive, add_file
+from polling import until
 
 from .agent.node import ROOT, config_for, images, own_containerd
 
@@ -107,6 +108,14 @@ async def test_an_export_can_be_loaded_again(client: Client, tmp_path: Path) -> 
     await client.images.delete(name=BUSYBOX, sync=True)
     assert await blobs(client) == 0
     assert await client.load(again) == [image]
+
+
+async def test_loading_an_image_twice_leaves_no_task(client: Client) -> None:
+    await client.load(images())
+    before = asyncio.all_tasks()
+    await client.load(images())
+    left = asyncio.all_tasks() - before  # these references keep the collector away
+    await until(lambda: all(task.done() for task in left))
 
 
 async def test_a_failed_load_leaves_nothing(client: Client, tmp_path: Path) -> None:

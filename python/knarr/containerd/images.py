@@ -106,21 +106,23 @@ class _Sender:
         if digest in self._sent:
             return
         self._sent.add(digest)
-        responses, reference = asyncio.Semaphore(0), f"load-{uuid.uuid4()}"
+        responses, reference = asyncio.Queue[bool](), f"load-{uuid.uuid4()}"
         try:
             async for _ in self._client.content.write(self._requests(reference, descriptor, labels, responses)):
-                responses.release()
+                responses.put_nowait(True)
         except AlreadyExists:
             await self._label(digest, labels)
         except Error:
             with suppress(Error):  # the first error is the one to report
                 await self._client.content.abort(ref=reference)
             raise
+        finally:
+            responses.put_nowait(False)  # grpcio leaves the task that reads the requests waiting
 
     async def _requests(
-        self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], responses: asyncio.Semaphore
+        self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], responses: asyncio.Queue[bool]
     ) -> AsyncIterator[content_pb2.WriteContentRequest]:
-        """The first request asks whether the blob is there already.
+        """The first request asks whether the blob is there already. responses: True for each, False at the end.
 
         Each request waits for the response to the one before. If containerd ended the call during a write, grpcio would
         replace its error, such as a full disk, with "Internal error from Core".
@@ -131,13 +133,14 @@ class _Sender:
         offset, pieces = 0, self._archive.pieces(part, PIECE_BYTES)
         while data := await asyncio.to_thread(next, pieces, b""):
             request = content_pb2.WriteContentRequest(action=content_pb2.WRITE, offset=offset, data=data, **common)
-            await responses.acquire()
+            if not await responses.get():
+                return
             yield request
             offset += len(data)
             self._count += len(data)
             self._progress(self._count)
-        await responses.acquire()
-        yield content_pb2.WriteContentRequest(action=content_pb2.COMMIT, offset=offset, labels=labels, **common)
+        if await responses.get():
+            yield content_pb2.WriteContentRequest(action=content_pb2.COMMIT, offset=offset, labels=labels, **common)
 
     async def _label(self, digest: str, labels: Mapping[str, str]) -> None:
         if labels:
