@@ -29,6 +29,8 @@ PASSES = Path(__file__).with_name("passes.txt")
 CACHE = ROOT / ".cache" / "conformance"
 SERIAL = "Serial || Disruptive"
 REASON_CHARACTERS_MAX = 300
+ZONES = 3
+"""Some tests need so many, and one needs two nodes in each."""
 
 
 class Suite(NamedTuple):
@@ -111,9 +113,9 @@ def main() -> int:
         try:
             master = hosts[options.masters - 1]  # of several, one that does not lead at first
             workers = hosts[options.masters :] if options.nodes else hosts
-            for host in hosts:  # some tests need three zones
+            for number, host in enumerate(hosts):
                 if host in workers:
-                    master.ok("label", "node", host.node, f"topology.kubernetes.io/zone=zone-of-{host.node}")
+                    master.ok("label", "node", host.node, f"topology.kubernetes.io/zone=zone-{number % ZONES}")
                 else:
                     master.ok("taint", "node", host.node, "node-role.kubernetes.io/control-plane:NoSchedule")
             suite = Suite(master.prefix, master.kubeconfig, len(workers))
