@@ -46,10 +46,12 @@ def run(suite: Suite, ginkgo_flags: Sequence[str], out: Path) -> dict[str, str |
     out.mkdir(parents=True, exist_ok=True)
     report = out / "report.json"
     report.unlink(missing_ok=True)
+    name = os.environ["KUBECTL"]
+    kubectl = Path(shutil.which(name) or name).resolve()  # a test copies it into a pod, where a link leads nowhere
     command: list[str | Path] = [
         *suite.prefix, program("ginkgo"), *ginkgo_flags, "--timeout=3h", "--no-color", "--silence-skips",
         "--poll-progress-after=0", f"--json-report={report.name}", f"--output-dir={out}", program("e2e.test"), "--",
-        f"--kubeconfig={suite.kubeconfig}", f"--kubectl-path={os.environ['KUBECTL']}",
+        f"--kubeconfig={suite.kubeconfig}", f"--kubectl-path={kubectl}",
         "--provider=skeleton", f"--num-nodes={suite.nodes}", "--disable-log-dump",
     ]  # fmt: skip
     with open(out / "log.txt", "wb") as log:
