@@ -16,6 +16,12 @@ def test_the_list_names_each_test_once_and_in_order() -> None:
     assert [name for name in names if not re.fullmatch(r"\[sig-[a-z-]+\] .*\[Conformance\]", name)] == []
 
 
+def test_the_list_of_other_tests_names_each_once_and_in_order() -> None:
+    names = (ROOT / "tests/conformance/beyond.txt").read_text().splitlines()
+    assert names == sorted(set(names))
+    assert [name for name in names if not name.startswith("[sig-") or "[Conformance]" in name] == []
+
+
 def test_no_name_has_left_the_list() -> None:
     """Since the commit before the last change of it; a clone without history has nothing to compare with."""
     git = ["git", "-C", str(ROOT)]
