@@ -205,7 +205,9 @@ class ApiServer:
             self.audit_backends = audit.start(self, options.audit)
         self.leading = Leading(self, options)
         self.leading.look(0)
+        self._health.done("leading")
         self.definitions.look()
+        self._health.done("definitions")
         self.aggregator.start()
         self._health.done("aggregator")
         self.scheduler = self._scheduler(options.scheduler_config)
@@ -218,9 +220,7 @@ class ApiServer:
                 what = f"{host}:{options.port} cannot be opened: {error.strerror or error}"
                 raise OpenError(what, "choose another --port") from None
         self.leading.start()
-        self._health.done("leading")
         self.definitions.start()
-        self._health.done("definitions")
         if self.encryption is not None:
             self.encryption.start(self.local)
         log.info("serving on %s:%d", options.address, self.port)
