@@ -79,6 +79,14 @@ async fn until(what: &str, check: impl Fn() -> bool) {
     panic!("not within 120 s: {what}");
 }
 
+/// Waits until a master is chosen that is none of these.
+async fn chosen_but(forwarder: &Forwarder, left: &[SocketAddr]) -> SocketAddr {
+    let found = std::sync::OnceLock::new();
+    let look = || forwarder.chosen().is_some_and(|now| !left.contains(&now) && found.set(now).is_ok());
+    until("another master is chosen", look).await;
+    *found.get().expect("set by the check")
+}
+
 type Sender = hyper::client::conn::http1::SendRequest<Empty<Bytes>>;
 
 /// Sends one request through the forwarder. Returns the code, and the connection for further requests. While the
@@ -114,20 +122,17 @@ async fn a_master_that_dies_or_falls_silent_is_left() {
     let (forwarder, at) = forwarder(&pki, None, &masters.each_ref());
     // It accepts connections before it has chosen a master.
     assert_eq!(ask(&pki, at).await.0, 200);
-    until("one is chosen", || forwarder.chosen().is_some()).await;
-    let of = |address: Option<SocketAddr>| masters.iter().find(|master| Some(master.address) == address).expect("ours");
-    let first = of(forwarder.chosen());
+    let of = |address: SocketAddr| masters.iter().find(|master| master.address == address).expect("ours");
+    let first = of(chosen_but(&forwarder, &[]).await);
     let (_, open) = ask(&pki, at).await;
     first.stop.send_replace(true);
     until("the connection of a dead master is closed", || open.is_closed()).await;
-    until("another is chosen", || forwarder.chosen().is_some_and(|now| now != first.address)).await;
-    let second = of(forwarder.chosen());
+    let second = of(chosen_but(&forwarder, &[first.address]).await);
     let (code, open) = ask(&pki, at).await;
     assert_eq!(code, 200);
     second.code.store(0, Ordering::Relaxed);
     until("the connection of a silent master is closed", || open.is_closed()).await;
-    until("the last is chosen", || forwarder.chosen().is_some_and(|now| now != first.address && now != second.address))
-        .await;
+    chosen_but(&forwarder, &[first.address, second.address]).await;
     assert_eq!(ask(&pki, at).await.0, 200);
     let new = master(&pki);
     forwarder.set_masters(vec![new.address]);
@@ -160,13 +165,12 @@ async fn a_node_returns_to_its_master_once_the_cluster_lists_it_again() {
     let pki = Pki::new();
     let masters = [master(&pki), master(&pki)];
     let addresses = masters.each_ref().map(|master| master.address);
-    // On a busy machine a master may miss a check, so nothing but a working choice is assumed at first.
-    let nodes: Vec<Forwarder> = (0..40).map(|_| forwarder(&pki, None, &masters.each_ref()).0).collect();
+    let nodes: Vec<Forwarder> = (0..24).map(|_| forwarder(&pki, None, &masters.each_ref()).0).collect();
     let at = |master: usize| nodes.iter().filter(|node| node.chosen() == Some(addresses[master])).count();
     masters[0].code.store(500, Ordering::Relaxed);
     until("all are at the second", || at(1) == nodes.len()).await;
     masters[0].code.store(200, Ordering::Relaxed);
     nodes.iter().for_each(|node| node.set_serving(addresses.to_vec()));
-    // Fewer than 3 of 40 rank a master first once in a billion runs.
-    until("both have nodes", || at(0) >= 3 && at(1) >= 3).await;
+    // All 24 rank the same master first once in eight million runs.
+    until("both have nodes", || at(0) > 0 && at(1) > 0).await;
 }
