@@ -23,8 +23,6 @@ def main() -> None:
     """Entry point of the script `knarr`."""
     usual_thresholds = gc.get_threshold()
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
-    from knarr import kubectl
-
     open_standard_files()
     name, arguments = Path(sys.argv[0]).name, sys.argv[1:]
     if arguments[:1] == ["help"]:
@@ -34,6 +32,8 @@ def main() -> None:
 
         return complete(arguments[1:-1], arguments[-1])
     if name.startswith("kubectl") or _is_for_kubectl(arguments):
+        from knarr import kubectl
+
         write_utf8()
         others = {} if name.startswith("kubectl") else dict.fromkeys(verb_names(), "")
         code = kubectl.main(arguments, name, local_kubeconfig, others)
@@ -55,13 +55,13 @@ def main() -> None:
 
 
 def _is_for_kubectl(arguments: list[str]) -> bool:
-    """One of its commands, aliases or plugins. knarr's own commands win over the last two."""
+    """One of its commands, aliases or plugins. knarr's own commands win, and their processes do not import kubectl."""
+    if {*arguments[:1]} & {*verb_names()}:
+        return False
     from knarr import kubectl
     from knarr.kubectl import plugins
 
-    return kubectl.is_command(arguments) or (
-        not {*arguments[:1]} & {*verb_names()} and (kubectl.is_alias(arguments) or plugins.find(arguments) is not None)
-    )
+    return kubectl.is_command(arguments) or kubectl.is_alias(arguments) or plugins.find(arguments) is not None
 
 
 def local_kubeconfig() -> Path:

@@ -10,8 +10,6 @@ import click
 
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
-from knarr.kubectl.help import suggestions
-from knarr.kubectl.main import names as kubectl_names
 
 
 class Verbs(click.Group):
@@ -30,11 +28,16 @@ class Verbs(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         if args[0] not in verb_names() and not args[0].startswith("-") and not ctx.resilient_parsing:
+            from knarr.kubectl.help import suggestions
+            from knarr.kubectl.main import names as kubectl_names
+
             near = suggestions(args[0], [*kubectl_names(), *verb_names()])
             ctx.fail(f"No such command {args[0]!r}." + (f" Did you mean {' or '.join(near)}?" if near else ""))
         return super().resolve_command(ctx, args)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        from knarr.kubectl.main import names as kubectl_names
+
         with formatter.section("kubectl's commands"):
             formatter.write_text(", ".join(kubectl_names()))
 
