@@ -20,16 +20,9 @@ _PROBE_SECONDS: Final = 5.0
 
 
 async def with_all_masters(client: HttpClient, connection: Connection, elsewhere: bool) -> Connection:
-    """The connection with the endpoints of the Service `kubernetes` as its servers. It stays as it is unless several
-    of them accept its credentials, which a load balancer may prevent. elsewhere: they may be on other machines."""
-    try:
-        listed = addresses(json.loads(await client.request("GET", _SLICE)))
-    except ApiError:
-        return connection
-    # The endpoints all have the leader's port, but masters on one machine have different ones.
-    own = [api_address(member["address"]) for member in await members(client) if member["address"]]
-    ports = dict(address.rsplit(":", 1) for address in own)
-    listed = [f"{host}:{ports.get(host, port)}" for host, port in (address.rsplit(":", 1) for address in listed)]
+    """The connection with all masters as its servers. It stays as it is unless several of them accept its
+    credentials, which a load balancer may prevent. elsewhere: they may be on other machines."""
+    listed = await _listed(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
     allowed = [master for master in each if elsewhere or is_here(master)]
     working = await asyncio.gather(*map(_responds, allowed))
@@ -37,11 +30,23 @@ async def with_all_masters(client: HttpClient, connection: Connection, elsewhere
     return replace(connection, servers=servers) if len(servers) > 1 else connection
 
 
+async def _listed(client: HttpClient) -> list[str]:
+    """knarr's members, or else the endpoints of the Service `kubernetes`. Those lack masters on loopback, and all have
+    the leader's port."""
+    own = [api_address(member["address"]) for member in await members(client) if member["address"]]
+    if len(own) > 1:
+        return own
+    try:
+        return addresses(json.loads(await client.request("GET", _SLICE)))
+    except ApiError:
+        return []
+
+
 async def _responds(master: Connection) -> bool:
     async with HttpClient(master, user_agent="knarr-load") as client:
         client.timeout_seconds = _PROBE_SECONDS
         try:
-            await client.request("GET", _SLICE)
+            await client.request("GET", "/api/v1/namespaces/default")
         except ApiError:
             return False
     return True

@@ -116,7 +116,6 @@ async def test_masters_on_one_machine_are_used_at_their_own_ports(monkeypatch: p
     monkeypatch.setattr(masters, "_responds", AsyncMock(return_value=True))
     client: Any = AsyncMock()
     members = [{"address": "127.0.0.2:6444"}, {"address": "127.0.0.3:7444"}]
-    endpoints = [{"addresses": ["127.0.0.2", "127.0.0.3"]}]
-    client.request.return_value = json.dumps({"ports": [{"port": 6443}], "endpoints": endpoints, "members": members})
+    client.request.return_value = json.dumps({"members": members})
     found = await masters.with_all_masters(client, Connection(("https://balancer",)), elsewhere=True)
     assert found.servers == ("https://127.0.0.2:6443", "https://127.0.0.3:7443")
