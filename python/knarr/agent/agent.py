@@ -56,7 +56,7 @@ from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi
 from .server.handlers import Handlers
-from .server.logs import rotate
+from .server.logs import is_due, rotate
 from .volumes import in_disk_thread, teardown
 from .volumes.csi.manager import CsiManager
 
@@ -579,7 +579,7 @@ class Agent:
         try:
             # If it is missing, an agent has died between these two steps.
             if path.exists():
-                if path.stat().st_size < self.config.log_max_bytes:
+                if not is_due(path, self.config.log_max_bytes, time.time()):
                     return
                 await self.logs.flush(path)
                 await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())

@@ -11,7 +11,16 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.agent.server.logs import LogOptions, last_lines, parse_line, read, rotate, tail_offset
+from knarr.agent.server.logs import (
+    SETTLE_SECONDS,
+    LogOptions,
+    is_due,
+    last_lines,
+    parse_line,
+    read,
+    rotate,
+    tail_offset,
+)
 from polling import DEADLINE_SECONDS, until
 
 
@@ -89,6 +98,17 @@ async def test_follow_goes_on_over_a_rotation_until_the_container_ends(log: Path
     alive = False
     await asyncio.wait_for(task, DEADLINE_SECONDS)
     assert bytes(got) == b"four\nfive\n"
+
+
+def test_a_full_log_is_not_rotated_while_the_runtime_may_write_to_the_previous_one(log: Path) -> None:
+    size = log.stat().st_size
+    assert is_due(log, size, 0.0) and not is_due(log, size + 1, 0.0)
+    rotate(log, 5, 0.0)
+    (previous,) = log.parent.iterdir()
+    log.write_bytes(previous.read_bytes())
+    renamed_at = previous.stat().st_ctime
+    assert not is_due(log, size, renamed_at + SETTLE_SECONDS / 2)
+    assert is_due(log, size, renamed_at + SETTLE_SECONDS + 1)
 
 
 def test_rotation_compresses_and_keeps_the_newest(log: Path) -> None:

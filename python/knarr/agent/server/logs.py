@@ -29,6 +29,8 @@ log = logging.getLogger(__name__)
 BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
 """How often a followed file is checked, with a stat(2)."""
+SETTLE_SECONDS = 2.0
+"""containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
 _FRACTION_DIGITS = 9
 
 
@@ -218,6 +220,12 @@ def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
         return path.open("rb")
     except FileNotFoundError:
         return None
+
+
+def is_due(path: Path, max_bytes: int, now: float) -> bool:
+    """Whether the log is full, and the runtime has finished the previous file, which a rotation compresses."""
+    renamed = (each for each in path.parent.glob(f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
+    return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)
 
 
 def rotate(path: Path, max_files: int, now: float) -> None:
