@@ -92,7 +92,7 @@ def run(config: Config) -> None:
         keys.catch_up()
         server.start(options)
         keys.start(stop)
-        finish_migration(server, config)
+        is_migrated = finish_migration(server, config)
         supervised = notify.awaited()
         notify.ready()
         backups.start()
@@ -101,7 +101,7 @@ def run(config: Config) -> None:
         if supervised:  # otherwise no agent follows
             label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
-            finish_migration(server, config)
+            is_migrated = is_migrated or finish_migration(server, config)  # again, it would recreate deleted data
             master_node.reconcile(server.local, config)
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now
@@ -123,17 +123,21 @@ def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> 
             return
 
 
-def finish_migration(server: ApiServer, config: Config) -> None:
-    """Stop trusting the cluster's CA on the Raft port, once all masters have agreed that they know the Raft CA."""
-    if not raft_ca.is_migrating(config) or not requires_raft_ca(server):
-        return
+def finish_migration(server: ApiServer, config: Config) -> bool:
+    """Stop trusting the cluster's CA on the Raft port, once all masters have agreed that they know the Raft CA. Returns
+    whether that is done."""
+    if not raft_ca.is_migrating(config):
+        return True
+    if not requires_raft_ca(server):
+        return False
     try:
         with alone(config.paths.data_dir):  # a renewal must not write the legacy certificate again
             raft_ca.require(config)
     except (OSError, Refusal) as error:
         log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
-        return
+        return False
     log.info("all masters are upgraded: the Raft port accepts only the Raft CA")
+    return True
 
 
 def member(config: Config) -> dict[str, Any]:
