@@ -23,6 +23,7 @@ from knarr.network.values import parse_address
 
 _EXCLUDED: Final = "node.kubernetes.io/exclude-from-external-load-balancers"
 _SERVICE: Final = "kubernetes.io/service-name"
+_BALANCERS: Final = ("spec.type", "LoadBalancer")
 _PENDING_SECONDS: Final = 10.0
 """Time until a pending Service is checked again."""
 
@@ -120,7 +121,7 @@ def _hindrance(views: Views, service: Service, nodes: list[Node]) -> str:
     """Why the Service gets no address, or ""."""
     if service.address and all(node.address != service.address for node in nodes):
         return f"no node has the address {service.address}"
-    others = [other for other in views[Service].all() if other.ours and other.uid != service.uid]
+    others = [other for other in views[Service].with_field(*_BALANCERS) if other.ours and other.uid != service.uid]
     for port in sorted(service.wanted):
         shown = f"port {port[1]}/{port[0]} is taken"
         for other in others:
@@ -174,7 +175,7 @@ CONTROLLER = Controller(
     account="service-controller",
     watches=(
         Watch(SERVICES, Service, (Itself(),)),
-        Watch(NODES, Node, (Every(Service),)),
+        Watch(NODES, Node, (Every(Service, _BALANCERS),)),
         Watch(ENDPOINT_SLICES, Slice, (NamedByLabel(_SERVICE),), labels=True),
     ),
     writes=(Writes(SERVICES, ("patch",), "status", fields=("status.loadBalancer",)),),

@@ -17,7 +17,16 @@ from typing import Any
 from knarr._core import View
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Controller, Outdated, Question, Unanswered, bind, subscribe, union
+from knarr.controllers.runtime.declare import (
+    Controller,
+    Outdated,
+    Question,
+    Unanswered,
+    bind,
+    keys_of,
+    subscribe,
+    union,
+)
 from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
@@ -151,8 +160,7 @@ class World:
         for controller, resource, subscription, wakes in self.subscriptions:
             for key in self.sources[resource].take(subscription):
                 if isinstance(wakes, Every):
-                    rows = self.views[controller.name][wakes.row].all()
-                    keys |= {(controller.name, f"{row.namespace}/{row.name}") for row in rows}
+                    keys |= {(controller.name, each) for each in keys_of(wakes, self.views[controller.name][wakes.row])}
                 else:
                     keys.add((controller.name, key))
         return sorted(keys)

@@ -41,6 +41,12 @@ def addresses(made: World, name: str) -> list[str]:
     return [entry["ip"] for entry in ingress]
 
 
+def test_a_node_wakes_only_the_load_balancers() -> None:
+    made = world(service("web"), service("plain", type="ClusterIP"))
+    made.put(NODES, node("d", "10.0.0.4"))
+    assert made.told() == [("service-lb", "d/web")]
+
+
 def test_the_nodes_addresses_follow_the_nodes() -> None:
     made = world(service("web"), service("other", loadBalancerClass="x.example/lb"), service("plain", type="ClusterIP"))
     assert addresses(made, "web") == ["10.0.0.1", "10.0.0.2"]

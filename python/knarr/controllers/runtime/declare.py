@@ -264,6 +264,9 @@ def union(controllers: Iterable[Controller]) -> dict[Resource, tuple[list[str], 
             for row in (watch.row, *watch.counts):
                 fields |= dict.fromkeys(paths_of(row))
             indexes |= dict.fromkeys(watch.indexes)
+            for wakes in (wakes for each in controller.watches for wakes in each.wakes):
+                if isinstance(wakes, Every) and wakes.row is watch.row and wakes.with_field:
+                    fields[wakes.with_field[0]] = indexes[wakes.with_field[0]] = None
             kept[watch.resource] = (fields, indexes, labels or watch.labels)
     return {
         resource: ([*dict.fromkeys([*META_PATHS, *fields])], [*indexes], labels)
@@ -281,9 +284,15 @@ def bind(controller: Controller, views: Mapping[Resource, View], settings: Mappi
     return Views(lenses, None, settings)
 
 
+def keys_of(every: Every, lens: Lens[Any]) -> list[str]:
+    """lens: any one of the resource."""
+    rows = lens.all() if every.with_field is None else lens.with_field(*every.with_field)
+    return [f"{row.namespace}/{row.name}" for row in rows]
+
+
 def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tuple[Resource, int, Wakes]]:
     """Subscribes to the changes that a controller's watches declare. Readers of a subscription of `Every` must replace
-    any key by all keys."""
+    any key by `keys_of`."""
     resource_of = {watch.row: watch.resource for watch in controller.watches}
     subscribed: list[tuple[Resource, int, Wakes]] = []
     for watch in controller.watches:

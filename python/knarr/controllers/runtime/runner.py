@@ -18,7 +18,7 @@ from knarr.client.errors import ApiError, Conflict
 from knarr.client.events import Recorder
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Catalog, Controller, Outdated, Question, Unanswered, Views
+from knarr.controllers.runtime.declare import Catalog, Controller, Outdated, Question, Unanswered, Views, keys_of
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
@@ -80,7 +80,7 @@ class Runner:
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
-            source.read(subscription, lambda keys: self._add([f"{row.namespace}/{row.name}" for row in lens.all()]))
+            source.read(subscription, lambda keys: self._add(keys_of(wakes, lens)))
         else:
             source.read(subscription, self._add)
 

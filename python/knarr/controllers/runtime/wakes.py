@@ -64,6 +64,8 @@ class SelectedBy(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class Every(Wakes):
-    """All objects of a row class, for rare changes that affect all of them."""
+    """All objects of a row class, for rare changes that affect all of them. with_field: only those with this value at
+    this path."""
 
     row: type[Any]
+    with_field: tuple[str, str] | None = None
