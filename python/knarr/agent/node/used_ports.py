@@ -7,10 +7,13 @@ udp(7).
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import takewhile
 from pathlib import Path
 
 ANNOTATION = "knarr.dev/listening"
 EPHEMERAL = 32768
+_READ_BYTES = 256
+"""The kernel searches its table of connections until it has filled the buffer."""
 _TABLES = {"TCP": ("tcp", "tcp6"), "UDP": ("udp", "udp6")}
 _LISTENING = {"TCP": "0A", "UDP": "07"}
 """TCP_LISTEN; a datagram socket that is bound and not connected."""
@@ -29,13 +32,21 @@ def ports(protocol: str, table: str) -> set[int]:
     return found
 
 
+def _read(protocol: str, table: str) -> str:
+    """TCP's listeners come first. After them, a master has a line for each node's connections."""
+    with Path("/proc/net", table).open("rb", buffering=_READ_BYTES) as file:
+        header = file.readline()
+        lines = takewhile(lambda line: line.split()[3] == b"0A", file) if protocol == "TCP" else file
+        return b"".join((header, *lines)).decode()
+
+
 def listening(host_ports: Iterable[tuple[str, str, int]]) -> str:
     """`TCP/22,TCP/6443`: ports of programs in this network namespace, and host ports of pods."""
     found = {(protocol, port) for _, protocol, port in host_ports}
     for protocol, tables in _TABLES.items():
         for table in tables:
             try:
-                found |= {(protocol, port) for port in ports(protocol, Path("/proc/net", table).read_text())}
+                found |= {(protocol, port) for port in ports(protocol, _read(protocol, table))}
             except FileNotFoundError:  # a kernel without IPv6
                 continue
     return ",".join(f"{protocol}/{port}" for protocol, port in sorted(found))
