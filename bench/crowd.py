@@ -136,7 +136,8 @@ class Crowd:
     async def add_node(self, number: int) -> None:
         addresses = [{"type": "InternalIP", "address": str(FIRST_NODE + number)}]
         status = {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}, "addresses": addresses}
-        await self._client.create(manifest("Node", f"n{number}", status=status))
+        ready = {"conditions": [{"type": "Ready", "status": "True"}]}
+        await self._client.create(manifest("Node", f"n{number}", status=status | ready))
 
     async def report_status(self, number: int) -> None:
         status = {"images": [{"names": [f"image-{number}-{each}"], "sizeBytes": 1} for each in range(50)]}
