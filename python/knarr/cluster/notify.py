@@ -3,6 +3,9 @@
 The supervisor passes the write end of a pipe to each role, with its number in KNARR_NOTIFY_FD. A role writes one
 line of JSON: {"ready": true} or {"refused": "reason", "hint": "what to do"}. A role that was started manually has no
 such pipe and writes to standard error.
+
+Roles that need the server are started together with it, so that they load their modules meanwhile. They have
+KNARR_HELD set, and continue when the supervisor closes their standard input.
 """
 
 from __future__ import annotations
@@ -14,6 +17,13 @@ from typing import Any
 from knarr.cluster.refusal import Refusal
 
 VARIABLE = "KNARR_NOTIFY_FD"
+HELD_VARIABLE = "KNARR_HELD"
+
+
+def wait_for_server() -> None:
+    """Return when the supervisor lets this role continue, or has ended."""
+    if os.environ.pop(HELD_VARIABLE, None):
+        os.read(0, 1)
 
 
 def awaited() -> bool:

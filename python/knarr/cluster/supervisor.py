@@ -80,6 +80,7 @@ class Supervisor:
         self.config = config
         self.roles = {name: Role(name) for name in config.processes}
         self.stopping = False
+        self.holding = False
         self.on_ready = on_ready
         self.announced = False
         self.lock: int | None = None
@@ -161,26 +162,34 @@ class Supervisor:
             report(f"pods may not get their grace period at shutdown: {cause}")
 
     def start_in_order(self) -> None:
-        """The server starts first, because the others need it."""
-        for name, role in self.roles.items():
-            if self.stopping:
-                return
-            if role.process is None:
+        """The others need the server, so they are held until it serves."""
+        server = self.roles.get("server")
+        self.holding = server is not None and not server.ready
+        for role in self.roles.values():
+            if role.process is None and not self.stopping:
                 self.start(role)
-            while name == "server" and not role.ready and not self.stopping:
-                self.turn()
+        while server is not None and not server.ready and not self.stopping:
+            self.turn()
+        if self.stopping:
+            return
+        self.holding = False
+        for role in self.roles.values():
+            if role.child is not None and role.child.stdin is not None:
+                role.child.stdin.close()
+                self.begin_deadline(role)
         self.announce()
 
     def start(self, role: Role) -> None:
         paths = self.config.paths
         trim(paths.log(role.name))
         reader, writer = os.pipe2(os.O_CLOEXEC)
-        environment = os.environ | {notify.VARIABLE: str(writer)}
+        is_held = self.holding and role.name != "server"
+        environment = os.environ | {notify.VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
         try:
             with open(paths.log(role.name), "ab", opener=private) as log:
                 role.child = subprocess.Popen(
                     [*command(), role.name, "--data-dir", self.config.data_dir],
-                    stdin=subprocess.DEVNULL,
+                    stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,
                     env=environment,
@@ -197,10 +206,14 @@ class Supervisor:
         role.pidfd = role.process.open() if role.process else None
         role.notify, role.said, role.ready = reader, b"", False
         role.started_at = time.monotonic()
-        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
+        if not is_held:
+            self.begin_deadline(role)
         self.save_state()
         if role.pidfd is None:
             self.ended(role)
+
+    def begin_deadline(self, role: Role) -> None:
+        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
 
     def start_again(self, role: Role) -> None:
         """Start a role that has ended; retry later if the machine lacks resources now."""
@@ -254,7 +267,7 @@ class Supervisor:
         if role.name == "server" and not self.announced:
             raise Refusal(message, f"see {log}")
         report(message)
-        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
+        self.begin_deadline(role)
 
     def renew(self) -> None:
         """From time to time, let a child process check whether certificates are due, so that this process need not load
@@ -348,6 +361,8 @@ class Supervisor:
                 os.close(descriptor)
         if role.child is not None:
             role.child.wait()
+            if role.child.stdin is not None:
+                role.child.stdin.close()
         role.process = role.pidfd = role.notify = role.child = role.deadline = None
         role.ready = False
 

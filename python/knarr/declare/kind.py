@@ -156,10 +156,10 @@ def _naming(value: Any, kind: str) -> Any:
     """The same JSON, with `{kind}` in its texts replaced by the kind's name."""
     if isinstance(value, str):
         return value.replace("{kind}", kind)
-    if isinstance(value, Mapping):
-        return {key: _naming(inner, kind) for key, inner in value.items()}
     if isinstance(value, (list, tuple)):
         return [_naming(inner, kind) for inner in value]
+    if isinstance(value, (dict, Mapping)):  # the check for a dict is much faster
+        return {key: _naming(inner, kind) for key, inner in value.items()}
     return value
 
 

@@ -187,13 +187,18 @@ def running(*arguments: bytes) -> list[Process]:
     """The processes with these arguments, in this order, in their command lines; oldest first."""
     wanted = b"\0" + b"\0".join(arguments) + b"\0"
     found = []
-    for folder in Path("/proc").glob("[0-9]*"):
-        process = Process.of(int(folder.name))
+
+    def has_arguments(pid: str) -> bool:
         try:
-            if process is not None and wanted in (folder / "cmdline").read_bytes():
-                found.append(process)
+            with open(f"/proc/{pid}/cmdline", "rb", buffering=0) as file:
+                return wanted in file.read()
         except (FileNotFoundError, ProcessLookupError):
-            continue
+            return False
+
+    for pid in filter(has_arguments, filter(str.isdigit, os.listdir("/proc"))):
+        # again, because another process may have the pid by now
+        if (process := Process.of(int(pid))) is not None and has_arguments(pid):
+            found.append(process)
     return sorted(found, key=lambda process: process.started)
 
 

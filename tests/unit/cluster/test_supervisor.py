@@ -45,6 +45,22 @@ def test_the_agent_stops_its_pods_only_at_shutdown_and_before_the_server_ends(
     assert supervisor.SHUTDOWN_SIGNAL == SHUTDOWN_SIGNAL
 
 
+def test_the_other_roles_start_with_the_server_but_continue_only_when_it_serves(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    script = """if [ $0 = server ]; then until [ -e $2/agent.up -a -e $2/controllers.up ]; do sleep 0.02; done; fi
+    touch $2/$0.up; [ -z "$KNARR_HELD" ] || read line; echo $0 >>$2/order"""
+    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", f"{script}\n{ROLE}"])
+    made = Supervisor(Config(str(tmp_path), "n", "127.0.0.1", runtime="hollow"))
+    made.take_lock()
+    made.start_in_order()
+    while not made.announced:
+        made.turn()
+    made.stop()
+    first, *others = (tmp_path / "order").read_text().split()
+    assert (first, sorted(others)) == ("server", ["agent", "controllers"])
+
+
 def test_a_unit_adopts_only_the_roles_in_its_cgroup(
     running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

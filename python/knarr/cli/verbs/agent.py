@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from importlib import import_module
+
 import click
 
 from knarr.cli import options
 from knarr.cli.role import as_role
+from knarr.cluster import notify
 from knarr.cluster.config import load
 
 
@@ -17,6 +20,8 @@ def command(data_dir: str | None) -> None:
     def start() -> None:
         from knarr.cluster.roles import agent
 
+        import_module("knarr.agent.main")
+        notify.wait_for_server()
         agent.for_cluster(load(data_dir))
 
     as_role("agent", start)

@@ -6,6 +6,7 @@ import click
 
 from knarr.cli import options
 from knarr.cli.role import as_role
+from knarr.cluster import notify
 from knarr.cluster.config import load
 
 
@@ -20,10 +21,13 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
 
     def start() -> None:
         from knarr.cluster.roles import controllers
+        from knarr.controllers import load as load_controllers
 
         if kubeconfig is not None:
             controllers.for_kubeconfig(kubeconfig, root_ca)
         else:
+            load_controllers()
+            notify.wait_for_server()
             controllers.for_cluster(load(data_dir))
 
     as_role("controllers", start)
