@@ -40,6 +40,7 @@ WORKLOADS = (
     Workload("list 5,000 pods", "list", 60, 4, unit="item"),
     Workload("patch a pod's status", "patch", 4000),
     Workload("update a Lease", "lease", 8000),
+    Workload("create a custom resource with ten CEL rules", "custom", 5000),
     Workload("watch, 200 watchers", "watch", 1000, 16, 200, "event"),
     Workload("watch, 1,000 watchers", "watch", 400, 16, 1000, "event"),
 )
@@ -114,8 +115,9 @@ def measure(directory: Path) -> list[Figure]:
                     continue
                 ready, working = map(processes.median, zip(*starts, strict=True))
                 rows = [("start until /readyz", "s", ready), ("start until pods can be created", "s", working)]
+                kinds = side.kinds()
                 figures += column(side.name, rows) + rates(side, side.name)
                 size = processes.resident_bytes(side.serving()) / processes.MB
-                rows = [("memory of server and store afterwards", "MB", size), ("kinds served", "", side.kinds())]
+                rows = [("memory of server and store afterwards", "MB", size), ("kinds served", "", kinds)]
                 figures += column(side.name, rows)
     return figures

@@ -1,7 +1,7 @@
 // kload sends one kind of request to a Kubernetes API server as fast as it responds. It decodes no response, so that the
 // client takes little of the CPU time that it shares with the server. bench/rates.py builds and runs it.
 //
-//	kload -server URL -pki DIR [flags] create|get|list|patch|lease|watch
+//	kload -server URL -pki DIR [flags] create|custom|get|list|patch|lease|watch
 //
 // After its preparation it prints "ready" and waits for a line. After the work it prints the result as JSON, and waits for
 // the end of its input. So the caller can read the CPU time of the work alone. Any failed request ends it.
@@ -49,7 +49,7 @@ var (
 
 // A workload prepares, and returns the measured work. That returns the number of requests, items or events.
 var workloads = map[string]func() func() int{
-	"create": create, "get": get, "list": list, "patch": patch, "lease": lease, "watch": watch,
+	"create": create, "custom": custom, "get": get, "list": list, "patch": patch, "lease": lease, "watch": watch,
 }
 
 func main() {

@@ -1,6 +1,6 @@
-"""Nodes of the agent's profile with their pods, and then pods that come and go while somebody else causes faults.
+"""Nodes of the agent's profile with their pods, a quiet time, and then pods that come and go during faults.
 
-A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from a file when the churn begins.
+A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from files when the last two steps begin.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from knarr.load.script import Load
 from bench.scale.steady import POD, TIMEOUT
 
 CHURN_PER_SECOND = 50
+QUIET_SECONDS = 50
 
 nodes = int(os.environ.get("SCALE_NODES", "1000"))
 pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
@@ -22,11 +23,17 @@ namespaces = 10
 rate = 10_000  # as fast as the servers respond
 
 
+def note(step: str) -> None:
+    file = Path(os.environ["SCALE_NOTES"], step)
+    file.with_suffix(".new").write_text(str(time.monotonic()))
+    file.with_suffix(".new").rename(file)
+
+
 async def steps(load: Load) -> None:
     await load.step("create", object=POD, count=pods)
     await load.step("wait", of="pod", timeout=TIMEOUT)
-    began = Path(os.environ["SCALE_BEGAN"])
-    began.with_suffix(".new").write_text(str(time.monotonic()))
-    began.with_suffix(".new").rename(began)
+    note("quiet")
+    await load.step("pause", duration=QUIET_SECONDS)
+    note("churn")
     churned = POD | {"metadata": {"name": "churned"}}
     await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=float(os.environ["SCALE_SECONDS"]))

@@ -28,6 +28,8 @@ from knarr import _core
 from bench.http2 import Connection
 from bench.masters import Group, Host, three
 from bench.programs import ROOT
+from bench.scale import usage
+from bench.scale.churning import QUIET_SECONDS
 from bench.scale.runs import Row, load
 
 sys.path.insert(0, str(ROOT / "tests"))
@@ -38,6 +40,7 @@ FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
 # before the first fault, and from each to the next: the last node returns to a master 70 s after that serves again
 CALM_SECONDS, FAULT_SECONDS = 30, 100
 FAULTS = 4
+MEASURED_SECONDS = 30  # the end of the quiet time
 WRITE_SECONDS = 0.05
 PROBE = "/api/v1/namespaces/default/configmaps"
 
@@ -110,8 +113,7 @@ def last_miss(result: dict[str, Any], since: float, until: float) -> float:
 
 def kill_leader(group: Group) -> float:
     """Returns the time of the fault. The supervisor starts the server again."""
-    state = json.loads((group.leader().data_dir / "run" / "state.json").read_bytes())
-    os.kill(state["roles"]["server"]["pid"], signal.SIGKILL)
+    os.kill(usage.pid_of(group.leader(), "server"), signal.SIGKILL)
     return time.monotonic()
 
 
@@ -123,10 +125,11 @@ def restart(host: Host) -> float:
     return began
 
 
-def wait_for_churn(file: Path, run: Future[dict[str, Any]]) -> float:
+def wait_for_step(file: Path, run: Future[dict[str, Any]]) -> float:
+    """Returns when the step began."""
     while not file.exists():
         if run.done():
-            raise SystemExit(f"error: the run ended before the churn: {run.result()['stopped']}")
+            raise SystemExit(f"error: the run ended before the step {file.name}: {run.result()['stopped']}")
         time.sleep(0.2)
     return float(file.read_text())
 
@@ -151,16 +154,18 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool) -> list[Row]:
         environment = {
             "SCALE_NODES": str(nodes),
             "SCALE_PODS": str(pods),
-            "SCALE_BEGAN": str(directory / "began"),
+            "SCALE_NOTES": str(directory),
             "SCALE_SECONDS": str(CALM_SECONDS + FAULTS * FAULT_SECONDS + CALM_SECONDS),
             "PYTHONPATH": str(ROOT),
         }
         pool = ThreadPoolExecutor(1)
         stack.callback(pool.shutdown, wait=False)  # after an error, the run ends with its cluster
         run = pool.submit(load, kubeconfig, [str(SCENARIO)], environment)
-        began = wait_for_churn(directory / "began", run)
+        sleep_until(wait_for_step(directory / "quiet", run) + QUIET_SECONDS - MEASURED_SECONDS - 1)
+        used = usage.measure(group, MEASURED_SECONDS, on_etcd)
+        began = wait_for_step(directory / "churn", run)
         rows = cause_faults(group, lambda: Connection("127.0.0.1", port, first.data_dir / "pki"), began, run)
-        return [("pods", "", nodes * pods), *rows]
+        return [("pods", "", nodes * pods), *used, *rows]
 
 
 def cause_faults(

@@ -1,0 +1,51 @@
+"""What three masters use while their nodes do only their regular work."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from bench import processes
+from bench.masters import Group, Host
+from bench.scale.runs import Row
+
+CPU, MEMORY, DISK, NETWORK = (
+    "quiet: CPU of the leader",
+    "quiet: memory of the largest master",
+    "quiet: the leader's store on disk",
+    "quiet: network traffic of all masters",
+)
+MIB = 1 << 20
+
+
+def pid_of(host: Host, role: str) -> int:
+    return int(json.loads((host.data_dir / "run" / "state.json").read_bytes())["roles"][role]["pid"])
+
+
+def _loopback_bytes() -> int:
+    lines = Path("/proc/net/dev").read_text().splitlines()
+    return next(int(line.partition(":")[2].split()[0]) for line in lines if line.strip().startswith("lo:"))
+
+
+def _control_plane(host: Host) -> Sequence[int]:
+    return [pid_of(host, role) for role in ("server", "controllers")]
+
+
+def measure(group: Group, seconds: float, on_etcd: bool) -> list[Row]:
+    """Of servers and controllers; etcd's processes are not counted."""
+    leader = group.leader()
+    pids = {host: _control_plane(host) for host in group.masters}
+    used, sent = {host: processes.cpu_seconds(each) for host, each in pids.items()}, _loopback_bytes()
+    time.sleep(seconds)
+    cores = {host: (processes.cpu_seconds(each) - used[host]) / seconds for host, each in pids.items()}
+    megabits = (_loopback_bytes() - sent) * 8 / 1e6 / seconds
+    stored = sum(file.stat().st_blocks * 512 for file in (leader.data_dir / "store").rglob("*"))
+    return [
+        (CPU, "cores", cores.pop(leader)),
+        ("quiet: CPU of the busier follower", "cores", max(cores.values())),
+        (MEMORY, "MiB", max(map(processes.resident_bytes, pids.values())) / MIB),
+        *([] if on_etcd else [(DISK, "MiB", stored / MIB)]),
+        (NETWORK, "Mbit/s", megabits),
+    ]
