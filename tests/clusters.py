@@ -21,6 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.process import Process
 from polling import DEADLINE_SECONDS
 from polling import eventually as eventually
 
@@ -105,6 +106,11 @@ class Cluster:
         return found
 
     def pid(self, role: str) -> int:
+        """As in `status`, which is asked only if the state file names no running process: it costs a second."""
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            state = json.loads((self.data_dir / "run" / "state.json").read_bytes())
+            if process := Process.from_json(state["supervisor"] if role == "supervisor" else state["roles"][role]):
+                return process.pid
         return int(self.status()["roles"][role]["pid"])
 
     def kubectl(self, *arguments: str, stdin: str | None = None, timeout: float = COMMAND_SECONDS) -> Done:

@@ -15,6 +15,7 @@ from knarr import _core
 sys.path.insert(0, str(Path(__file__).parent))
 
 from clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
+from long_tests import is_long
 from targets import Target, given
 
 from tests.cluster.agent.dockerd import shared
@@ -44,13 +45,17 @@ LONGEST = (
 )
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with the longest files, so that all processes finish at about the same time."""
+    """Mark the long tests. Begin with the longest files, so that all processes finish at about the same time."""
 
     def rank(item: pytest.Item) -> int:
         name = item.nodeid.partition("::")[0].removeprefix("tests/")
         return LONGEST.index(name) if name in LONGEST else len(LONGEST)
 
+    for item in items:
+        if is_long(item.nodeid):
+            item.add_marker("long")
     items.sort(key=rank)
 
 

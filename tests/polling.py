@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 DEADLINE_SECONDS = 120.0
+PAUSE_SECONDS_MAX = 1.0
 
 
 def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.1) -> Any:
@@ -16,13 +17,15 @@ def eventually(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step
     __tracebackhide__ = True
     end = time.monotonic() + seconds
     while True:
+        began = time.monotonic()
         try:
             if result := check():
                 return result
         except AssertionError as error:
             result = error
         _check_deadline(end, seconds, result)
-        time.sleep(step)
+        # A check that runs a command must leave CPU time to what it waits for.
+        time.sleep(max(step, min(time.monotonic() - began, PAUSE_SECONDS_MAX)))
 
 
 async def until(check: Callable[[], Any], seconds: float = DEADLINE_SECONDS, step: float = 0.02) -> Any:

@@ -6,7 +6,8 @@
 #   rust      all tests of the crates, some with a real etcd
 #   sim       the simulation of store and Raft
 #   python    tests/unit and tests/tidy
-#   cluster   all other Python tests: servers, clients, containers, faults. The only stage that needs root
+#   cluster   servers, clients, containers, faults; needs root
+#   long      the slowest tests of that sort (tests/long.txt); needs root
 # SEED=N: the seed of property tests (1). WORKERS=N: processes of pytest. KEEP_GOING=1: continue after a failed stage.
 # KUBECTL=FILE, ETCD=FILE, KUBE_SCHEDULER=FILE: test with these programs.
 set -eu
@@ -17,7 +18,7 @@ stages=${*:-lint rust sim python cluster}
 for stage in $stages; do
     case $stage in
     quick | lint | rust | sim | python) ;;
-    cluster) [ "$(id -u)" = 0 ] || fail "the stage cluster needs root" "run as root, or: sh tests/run.sh quick" ;;
+    cluster | long) [ "$(id -u)" = 0 ] || fail "the stage $stage needs root" "run as root, or: sh tests/run.sh quick" ;;
     -h | --help) show_help tests/run.sh ;;
     *) usage_error tests/run.sh "unknown stage $stage" ;;
     esac
@@ -107,10 +108,14 @@ prepare_cluster() {
     for name in victoria-logs fluentforward; do sh tests/program.sh $name >/dev/null; done
 }
 # These tests mostly wait for other processes.
-run_cluster() {
-    pytest tests --ignore tests/unit --ignore tests/tidy -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
+cluster_tests() {
+    pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
         --no-loadscope-reorder --durations=10
 }
+run_cluster() { cluster_tests 'not long'; }
+
+prepare_long() { prepare_cluster; }
+run_long() { cluster_tests long; }
 
 prepare_quick() {
     prepare_python

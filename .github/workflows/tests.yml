@@ -17,6 +17,10 @@ jobs:
   suite:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        stages: ["", long]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,4 +31,4 @@ jobs:
           init-shell: none
       - run: rustup toolchain install
       # Real containers need root. The other variables let root find the runner's tools.
-      - run: sudo env PATH="$PATH" RUSTUP_HOME="$HOME/.rustup" .ci/run
+      - run: sudo env PATH="$PATH" RUSTUP_HOME="$HOME/.rustup" .ci/run ${{ matrix.stages }}

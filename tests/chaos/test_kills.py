@@ -1,6 +1,6 @@
 """Goal: no acknowledged write is lost. No watch event is lost, repeated or out of order, even when the watch
 reconnects from a returned revision (docs/invariants.md, 1 and 2). Method: writers increment numbers in their own
-objects, while the real server is killed with kill -9 a hundred times, at moments from a seed. After each restart
+objects, while the real server is killed with kill -9 many times, at moments from a seed. After each restart
 every writer checks its object, and at the end the whole history is compared."""
 
 from __future__ import annotations
@@ -14,13 +14,15 @@ from history import Watched, Written, catch_up
 from polling import DEADLINE_SECONDS
 from server import MAPS, Server, Watcher, Writer
 
-KILLS = 100
 WRITERS, WATCHERS = 6, 2
 # seconds of load between a start and the next kill
 LOAD_MIN, LOAD_MAX = 0.05, 0.5
 
 
-def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("kills", [10, 100])
+def test_nothing_acknowledged_is_lost_over_many_kills(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], kills: int
+) -> None:
     draw = random.Random(4)
     server = Server(tmp_path, "127.0.0.26")
     server.start()
@@ -32,7 +34,7 @@ def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsy
     try:
         for thread in (*writers, *watchers):
             thread.start()
-        for _ in range(KILLS):
+        for _ in range(kills):
             time.sleep(draw.uniform(LOAD_MIN, LOAD_MAX))
             server.kill()
             started = time.monotonic()
@@ -55,13 +57,13 @@ def test_nothing_acknowledged_is_lost_over_a_hundred_kills(tmp_path: Path, capsy
     acknowledged = sum(writer.writes for writer in writers)
     with capsys.disabled():
         print(
-            f"\n{KILLS} kills in {time.monotonic() - begin:.0f} s, {acknowledged} acknowledged writes, "
+            f"\n{kills} kills in {time.monotonic() - begin:.0f} s, {acknowledged} acknowledged writes, "
             f"start {sorted(starts)[len(starts) // 2]:.2f} s (longest {max(starts):.2f})"
         )
     for watcher in watchers:
         assert watcher.watched.check(written) == []
-        assert watcher.watched.reconnects >= KILLS // 2
-    assert acknowledged > KILLS * 20, "too little load to prove anything"
+        assert watcher.watched.reconnects >= kills // 2
+    assert acknowledged > kills * 20, "too little load to prove anything"
 
 
 def settle(server: Server, writers: list[Writer], watchers: list[Watcher]) -> None:

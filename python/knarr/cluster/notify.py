@@ -24,6 +24,8 @@ def wait_for_server() -> None:
     """Return when the supervisor lets this role continue, or has ended."""
     if os.environ.pop(HELD_VARIABLE, None):
         os.read(0, 1)
+        with open(os.devnull) as nothing:
+            os.dup2(nothing.fileno(), 0)
 
 
 def awaited() -> bool:

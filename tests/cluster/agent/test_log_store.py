@@ -90,8 +90,9 @@ async def test_no_line_is_lost_or_repeated_across_rotations_and_restarts_of_the_
         seen = len(await messages(node))
         await node.stop_agent()
         await node.start_agent()
-    log = next(node.config.logs_dir.glob("*/c0/0.log")).resolve()
-    assert list(log.parent.glob(f"{log.name}.*")), "the log was not rotated"
+    # it is missing for a moment in each rotation
+    log = (await until(lambda: next(node.config.logs_dir.glob("*/c0/0.log"), None))).resolve()
+    await until(lambda: list(log.parent.glob(f"{log.name}.*")))
     await node.stop_agent()
     node.api.delete("pods", "counter", grace=0)
     await node.start_agent()
