@@ -12,8 +12,8 @@
 //! Ranges come from the configured pod network, and then from those that were added to the running cluster. These are
 //! in an annotation of the namespace kube-system, where the agents read them too.
 
-use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -29,6 +29,9 @@ const PREFIX: &str = "podcidrs/";
 const ADDED: &str = "knarr.dev/pod-ranges";
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
 const HOLLOW: &str = "hollow://";
+/// Many more than the Nodes that a master creates at once.
+const OFFERS: usize = 4096;
+const RANDOM_TRIES: usize = 32;
 
 /// Assigns ranges of pod addresses.
 #[derive(Deserialize)]
@@ -37,6 +40,8 @@ pub struct Nodes {
     ranges: Option<(Cidr, u8)>,
     /// The index of the range to try next.
     turn: AtomicU64,
+    /// Recent offers: half of the hash of a Node's uid, and the first address of the range.
+    offered: Vec<AtomicU64>,
 }
 
 #[derive(Deserialize)]
@@ -57,7 +62,8 @@ impl TryFrom<Settings> for Nodes {
             }
             Ok((Cidr::new(cluster.address, cluster.prefix), node_prefix))
         });
-        Ok(Self { ranges: ranges.transpose()?, turn: AtomicU64::new(0) })
+        let offered = (0..OFFERS).map(|_| AtomicU64::new(0)).collect();
+        Ok(Self { ranges: ranges.transpose()?, turn: AtomicU64::new(0), offered })
     }
 }
 
@@ -94,6 +100,18 @@ impl Cidr {
 
     fn key(self) -> String {
         format!("{PREFIX}{self}")
+    }
+
+    /// Whether a Node holds any of its addresses. Ranges from an earlier setting can be larger or smaller.
+    fn is_taken(self, cluster: &dyn Cluster) -> bool {
+        let address = Ipv4Addr::from(self.first);
+        let is_held = |prefix| cluster.holder(&Self::new(address, prefix).key()).is_some();
+        (0..=self.prefix).rev().any(is_held) || {
+            let octets = address.octets().into_iter().take(usize::from(self.prefix.min(24) / 8));
+            let start: String = octets.map(|octet| format!("{octet}.")).collect();
+            let near = cluster.held(&format!("{PREFIX}{start}"));
+            near.iter().filter_map(|rest| Self::parse(&format!("{start}{rest}"))).any(|other| other.overlaps(self))
+        }
     }
 }
 
@@ -169,11 +187,13 @@ impl Behavior for Nodes {
         };
         let mut claims = Claims { holder: metadata::name(node).to_owned(), ..Claims::default() };
         let networks: Vec<Cidr> = std::iter::once(configured).chain(added(cluster, size)).collect();
-        let taken: BTreeSet<Cidr> = cluster.held(PREFIX).iter().filter_map(|text| Cidr::parse(text)).collect();
         let asked: Vec<String> = named(node).into_iter().map(str::to_owned).collect();
         let Some(first) = asked.first() else {
-            let next = networks.iter().filter(|_| is_networked(node)).find_map(|all| self.next(*all, size, &taken));
-            if let Some(given) = next {
+            if !is_networked(node) {
+                return Ok(claims);
+            }
+            let uid = node.str_at(&["metadata", "uid"]);
+            if let Some(given) = networks.iter().find_map(|all| self.next(cluster, *all, size, uid)) {
                 claims.take.insert(given.key());
                 node.set_path(&["spec", "podCIDR"], given.to_string());
                 node.set_path(&["spec", "podCIDRs"], value!([(given.to_string())]));
@@ -186,7 +206,7 @@ impl Behavior for Nodes {
             let refused = if one.prefix != size {
                 Some(format!("provided range is not of the size that a node is given, /{size}"))
             } else {
-                taken.iter().any(|other| other.overlaps(one)).then(|| "provided range is already allocated".to_owned())
+                one.is_taken(cluster).then(|| "provided range is already allocated".to_owned())
             };
             if let Some(why) = refused {
                 let error = FieldError::invalid("spec.podCIDRs", value!([(one.to_string())]), why);
@@ -211,20 +231,107 @@ impl Behavior for Nodes {
 
 impl Nodes {
     /// The next free range, in turn. So a range is not reused immediately after its release, and concurrent Nodes try
-    /// different ones.
-    fn next(&self, all: Cidr, size: u8, taken: &BTreeSet<Cidr>) -> Option<Cidr> {
+    /// different ones. If the Node has just lost a range, another master has the same turn, and this one moves away.
+    fn next(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
         let span = Cidr::span(size);
         let count = Cidr::span(all.prefix) / span;
         let at = |offset: u64| Cidr { first: all.first + (offset * span) as u32, prefix: size };
+
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(uid);
+        let offered = &self.offered[hash as usize % OFFERS];
+        let last = offered.load(Ordering::Relaxed);
+        let has_lost = last >> 32 == hash >> 32 && Cidr { first: last as u32, prefix: size }.is_taken(cluster);
+
+        let random = (0..if has_lost { RANDOM_TRIES } else { 0 }).map(|_| cluster.random());
         let turn = self.turn.load(Ordering::Relaxed);
-        let offset = (turn..turn + count).map(|offset| offset % count).find(|offset| {
-            let one = at(*offset);
-            // The ranges are sorted and do not overlap, so only the last one that begins before its end can overlap
-            // with it.
-            let last = Cidr { first: (one.end() - 1) as u32, prefix: u8::MAX };
-            taken.range(..=last).next_back().is_none_or(|other| !other.overlaps(one))
-        })?;
+        let mut offsets = random.chain(turn..turn + count).map(|offset| offset % count);
+        let offset = offsets.find(|offset| !at(*offset).is_taken(cluster))?;
         self.turn.store((offset + 1) % count, Ordering::Relaxed);
+        offered.store((hash >> 32 << 32) | u64::from(at(offset).first), Ordering::Relaxed);
         Some(at(offset))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use super::*;
+
+    /// `reads` counts the keys that were looked at.
+    #[derive(Default)]
+    struct Held {
+        keys: BTreeSet<String>,
+        reads: AtomicU64,
+    }
+
+    impl Cluster for Held {
+        fn holder(&self, key: &str) -> Option<String> {
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            self.keys.get(key).cloned()
+        }
+
+        fn held(&self, prefix: &str) -> Vec<String> {
+            let found: Vec<_> = self.keys.iter().filter_map(|key| key.strip_prefix(prefix)).map(String::from).collect();
+            self.reads.fetch_add(found.len() as u64, Ordering::Relaxed);
+            found
+        }
+
+        fn object(&self, _plural: &str, _name: &str) -> Option<Arc<Value>> {
+            None
+        }
+
+        fn random(&self) -> u64 {
+            self.reads.load(Ordering::Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32
+        }
+    }
+
+    fn master(size: u8) -> Nodes {
+        let settings = format!(r#"{{"podRanges":["10.0.0.0/8",{size}]}}"#);
+        serde_json::from_str(&settings).expect("settings")
+    }
+
+    fn offer(master: &Nodes, held: &Held, uid: &str) -> String {
+        let status = value!({ "nodeInfo": { "containerRuntimeVersion": "containerd://2" } });
+        let mut node = value!({ "metadata": { "name": "n", "uid": uid }, "status": status });
+        let claims = master.allocate(held, &mut node, None, "").ok().expect("no refusal");
+        claims.take.into_iter().next().expect("a range")
+    }
+
+    #[test]
+    fn the_slowest_master_does_not_lose_every_range_to_the_others() {
+        let (masters, mut held) = ([master(24), master(24), master(24)], Held::default());
+        let mut created = [0; 3];
+        for _ in 0..300 {
+            let offers = [0, 1, 2].map(|one| offer(&masters[one], &held, &format!("{one}-{}", created[one])));
+            for (count, key) in created.iter_mut().zip(offers) {
+                *count += usize::from(held.keys.insert(key));
+            }
+        }
+        assert!(created.iter().all(|count| *count > 290), "{created:?}");
+    }
+
+    #[test]
+    fn a_range_costs_the_same_in_a_large_cluster() {
+        let (master, mut held) = (master(24), Held::default());
+        for number in 0..1000 {
+            held.reads.store(0, Ordering::Relaxed);
+            assert!(held.keys.insert(offer(&master, &held, &number.to_string())));
+            assert!(held.reads.load(Ordering::Relaxed) < 30);
+        }
+    }
+
+    #[test]
+    fn ranges_of_other_sizes_are_avoided() {
+        for (size, earlier, expected) in [
+            (24, "10.0.0.0/15", "10.2.0.0/24"),
+            (24, "10.0.0.192/26", "10.0.1.0/24"),
+            (26, "10.0.0.32/27", "10.0.0.64/26"),
+            (22, "10.0.3.0/24", "10.0.4.0/22"),
+        ] {
+            let held = Held { keys: BTreeSet::from([format!("{PREFIX}{earlier}")]), ..Held::default() };
+            assert_eq!(offer(&master(size), &held, "a"), format!("{PREFIX}{expected}"));
+        }
     }
 }

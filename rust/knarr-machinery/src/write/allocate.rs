@@ -35,7 +35,7 @@ impl Cluster for Machinery {
     fn held(&self, prefix: &str) -> Vec<String> {
         let from = key_of(prefix);
         let mut to = from.to_vec();
-        // A prefix ends in a slash, so the range ends at the character that follows the slash.
+        // A prefix is ASCII, so its last character has a successor.
         if let Some(last) = to.last_mut() {
             *last += 1;
         }
