@@ -47,8 +47,8 @@ impl Selection {
         )
     }
 
-    /// Whether an object is selected. `key` is its namespace and name, `object` its stored form, if that is readable.
-    pub fn matches(&self, key: Key<'_>, object: Option<&StoredLabels<'_>>) -> bool {
+    /// Whether an object is selected. `key` is its namespace and name, `object` gives its stored form, if that is readable.
+    pub fn matches<'a: 'b, 'b>(&self, key: Key<'_>, object: impl FnOnce() -> Option<&'b StoredLabels<'a>>) -> bool {
         if self.namespace.as_deref().is_some_and(|namespace| namespace != key.namespace)
             || self.name.as_deref().is_some_and(|name| name != key.name)
         {
@@ -57,29 +57,30 @@ impl Selection {
         if self.labels.is_everything() && self.fields.is_everything() {
             return true;
         }
-        let Some(object) = object else { return false };
+        let Some(object) = object() else { return false };
         self.labels.matches(object) && self.fields.matches(|field| Some(field_of(&object.stored, key, field)))
     }
 }
 
-/// The new and the previous state of an object, each decoded once for all selections.
+/// The new and the previous state of an object, each decoded at most once for all selections.
 pub(crate) struct States<'a> {
     entry: &'a Entry,
-    /// None: it does not exist.
-    labels: [Option<Option<StoredLabels<'a>>>; 2],
+    labels: [OnceCell<Option<StoredLabels<'a>>>; 2],
     values: OnceCell<Option<[Value; 2]>>,
 }
 
 impl<'a> States<'a> {
     pub fn new(entry: &'a Entry) -> Self {
-        let labels = [&entry.record, &entry.previous].map(|state| state.as_deref().map(StoredLabels::of));
-        Self { entry, labels, values: OnceCell::new() }
+        Self { entry, labels: Default::default(), values: OnceCell::new() }
     }
 
     /// The effect of the change on a selection; `None` if it has none.
     pub fn transition(&self, key: Key<'_>, selection: &Selection) -> Option<Kind> {
-        let selected = |state: &Option<Option<_>>| state.as_ref().is_some_and(|it| selection.matches(key, it.as_ref()));
-        match self.labels.each_ref().map(selected) {
+        let selected = |state: &'a Option<Arc<Record>>, at: usize| {
+            let labels = |record| self.labels[at].get_or_init(|| StoredLabels::of(record)).as_ref();
+            state.as_deref().is_some_and(|record| selection.matches(key, || labels(record)))
+        };
+        match [selected(&self.entry.record, 0), selected(&self.entry.previous, 1)] {
             [true, false] => Some(Kind::Added),
             [true, true] => selection.changed.as_ref().is_none_or(|it| self.changes(it)).then_some(Kind::Modified),
             [false, true] => Some(Kind::Deleted),

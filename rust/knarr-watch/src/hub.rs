@@ -15,6 +15,7 @@ use crate::class::{Classes, Key};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::index::Index;
 use crate::recent::Recent;
+use crate::replays::Replays;
 use crate::ring::Ring;
 use crate::wakes::{Sleeper, Wakes};
 use crate::watcher::{WatchSpec, Watcher};
@@ -83,6 +84,7 @@ pub(crate) struct Resource {
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
     /// Held while older changes are read.
     recalling: Mutex<()>,
+    pub replays: Replays,
 }
 
 pub(crate) struct State {
@@ -253,6 +255,7 @@ impl Hub {
         let now = self.shared.second();
         let mut due = Vec::new();
         self.each_resource(|resource, state, _| {
+            resource.replays.remove_unused(now);
             while let Some((second, places)) = state.wheel.pop(now) {
                 for place in places {
                     let Some(slot) = state.classes.slot(place).filter(|slot| slot.next == second) else { continue };
@@ -357,6 +360,7 @@ impl Resource {
             encoders: RwLock::default(),
             bookmark: Mutex::default(),
             recalling: Mutex::default(),
+            replays: Replays::default(),
         }
     }
 

@@ -25,6 +25,7 @@ mod hub;
 mod index;
 mod labels;
 mod recent;
+mod replays;
 mod ring;
 mod wakes;
 mod watcher;

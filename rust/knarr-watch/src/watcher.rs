@@ -22,6 +22,7 @@ use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::hub::{Resource, ResourceId, Shared, State};
+use crate::replays::Replay;
 
 /// Number of events read from the ring under one lock.
 const BATCH: usize = 32;
@@ -498,7 +499,7 @@ impl Watcher {
             if narrow && self.shared.seen().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
                 return Err(floor);
             }
-            let (entries, newest) = self.history(&selection)?;
+            let (entries, newest) = self.history(&selection, (!narrow).then_some(floor))?;
             // The ring may have dropped events while we read; then read again, from a later position.
             history = Some(entries);
             reached = newest;
@@ -506,34 +507,35 @@ impl Watcher {
     }
 
     /// This watcher's events after `last` from the store's history, and the revision up to which they are complete.
-    fn history(&self, selection: &Selection) -> Result<(Events, Revision), Revision> {
+    /// share_to: other watchers have this selection too, and their result will do if it reaches this revision.
+    fn history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
+        let (store, prefix) = (&self.shared.store, &self.resource.prefix);
         // Read first, because the history already contains everything that the hub has seen.
         let newest = self.shared.seen();
         let from = Revision(self.last.0 + u64::from(self.last_count == 0));
-        let changes = self.shared.store.history_of(KeySpace::Cluster, (from, newest), &self.resource.prefix);
-        let changes = match changes {
-            Ok(changes) => changes,
-            Err(StoreError::Compacted { .. }) => return Err(self.shared.store.compacted(KeySpace::Cluster)),
+        let read = || {
+            let events =
+                store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
+                    let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
+                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
+                    Some((Arc::new(entry), kind))
+                });
+            Ok(Replay { from, to: newest, events: events.collect() })
+        };
+        let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
+            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.second(), read),
+            None => read().map(Arc::new),
+        };
+        let replay = match replay {
+            Ok(replay) => replay,
+            Err(StoreError::Compacted { .. }) => return Err(store.compacted(KeySpace::Cluster)),
             // A future revision has no history yet.
             Err(_) => return Ok((VecDeque::new(), newest.max(self.last))),
         };
-        let prefix = &self.resource.prefix;
-        let mut entries = VecDeque::new();
-        let mut skip = self.last_count;
-        for change in changes {
-            if change.revision == self.last && self.last_count == 0 {
-                continue;
-            }
-            let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
-            let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection);
-            let Some(kind) = kind else { continue };
-            if entry.revision == self.last && skip > 0 {
-                skip -= 1;
-                continue;
-            }
-            entries.push_back((Arc::new(entry), kind));
-        }
-        Ok((entries, newest.max(self.last)))
+        let events = &replay.events[replay.events.partition_point(|(entry, _)| entry.revision < from)..];
+        let of_last = events.iter().take_while(|(entry, _)| entry.revision == self.last).count();
+        let sent = of_last.min(self.last_count as usize);
+        Ok((events[sent..].iter().cloned().collect(), replay.to.max(self.last)))
     }
 }
 

@@ -334,6 +334,23 @@ fn an_event_is_encoded_once_for_all_watchers() {
 }
 
 #[test]
+fn watchers_from_before_the_ring_share_what_the_first_has_read() {
+    let world = World::new(600);
+    let revisions: Vec<_> = (0..100).map(|n| world.put(&format!("core/pods/ns0/p{n}"), object(0, 0))).collect();
+    let read = |from: u64| {
+        let mut watcher = world.watch(&all(), from, None);
+        std::iter::from_fn(|| next(&mut watcher)).collect::<Vec<_>>()
+    };
+    let first = read(revisions[9]);
+    assert_eq!(first.len(), 90);
+    for skipped in 0..50 {
+        assert_eq!(read(revisions[9 + skipped]), first[skipped..]);
+    }
+    assert_eq!(world.made.load(Ordering::Relaxed), 90);
+    assert_eq!(read(revisions[0])[9..], first, "an earlier revision needs more");
+}
+
+#[test]
 fn the_initial_state_ends_with_its_bookmark_and_goes_on_without_a_gap() {
     let world = World::new(1 << 20);
     world.put("core/pods/ns0/a", object(1, 1));

@@ -1,0 +1,64 @@
+//! The events that were last read from the store's history, for other watchers with the same selection.
+//!
+//! Thousands of nodes can return at once from before the ring's oldest event. If each read and matched the history
+//! itself, that would take the CPU time that their Leases need.
+
+use std::sync::Arc;
+
+use knarr_base::Revision;
+use knarr_store::StoreError;
+use parking_lot::Mutex;
+
+use crate::event::{Entry, Kind};
+
+const KEPT_MAX: usize = 4;
+/// After its last use.
+const KEPT_SECONDS: u32 = 5;
+
+/// The events of one selection in a range of revisions, both ends included.
+pub(crate) struct Replay {
+    pub from: Revision,
+    pub to: Revision,
+    pub events: Vec<(Arc<Entry>, Kind)>,
+}
+
+struct Kept {
+    selection: String,
+    used: u32,
+    replay: Arc<Replay>,
+}
+
+#[derive(Default)]
+pub(crate) struct Replays {
+    /// The most recently used one is last. Locked while the history is read, so only one thread does that.
+    kept: Mutex<Vec<Kept>>,
+}
+
+impl Replays {
+    /// A replay that covers at least these revisions. now: a second of the hub's clock.
+    pub fn get(
+        &self,
+        selection: String,
+        (from, to): (Revision, Revision),
+        now: u32,
+        read: impl FnOnce() -> Result<Replay, StoreError>,
+    ) -> Result<Arc<Replay>, StoreError> {
+        let mut kept = self.kept.lock();
+        let known = kept.iter().position(|one| one.selection == selection).map(|at| kept.remove(at).replay);
+        let replay = match known.filter(|replay| replay.from <= from && replay.to >= to) {
+            Some(replay) => replay,
+            None => Arc::new(read()?),
+        };
+        if kept.len() == KEPT_MAX {
+            kept.remove(0);
+        }
+        kept.push(Kept { selection, used: now, replay: Arc::clone(&replay) });
+        Ok(replay)
+    }
+
+    pub fn remove_unused(&self, now: u32) {
+        if let Some(mut kept) = self.kept.try_lock() {
+            kept.retain(|one| now.saturating_sub(one.used) <= KEPT_SECONDS);
+        }
+    }
+}
