@@ -18,6 +18,7 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 _FRESH: Final = 1.0  # the result of a check of all nodes may be this many seconds old
+_NODES_PER_SECOND: Final = 2000  # and older in a large cluster, which would otherwise be checked all the time
 _NEVER: Final = float("inf")
 
 
@@ -50,16 +51,18 @@ class Zones:
     zones: dict[str, Zone] = field(default_factory=dict)
     looked: datetime | None = None
     stopped: bool = False
+    nodes: int = 0
 
     def fresh(self, now: datetime) -> bool:
-        return self.looked is not None and abs((now - self.looked).total_seconds()) < _FRESH
+        seconds = max(_FRESH, self.nodes / _NODES_PER_SECOND)
+        return self.looked is not None and abs((now - self.looked).total_seconds()) < seconds
 
     def look(self, nodes: Iterable[tuple[str, bool]], given: Rates, now: datetime) -> None:
         """nodes: the zone of each, and whether it is ready."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
             counts.setdefault(zone, [0, 0])[ready] += 1
-        self.looked = now
+        self.looked, self.nodes = now, sum(map(sum, counts.values()))
         self.stopped = bool(counts) and sum(ready for _, ready in counts.values()) == 0
         self.zones = {name: self.zones.get(name, Zone(given.node_eviction_rate)) for name in counts}
         for name, (unwell, well) in counts.items():
