@@ -4,7 +4,7 @@ of markers.
     <!-- results: NAME -->
     <!-- /results -->
 
-NAME is a section, a series of sections (`scale` for `scale/1000`, `scale/5000` ...), or `headline`.
+NAME is a section, a series of sections (`scale` for `scale/1000`, `scale/5000` ...), `headline` or `sizing`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 
 from bench import report, results
 from bench.results import KNARR, Figure, Section
-from tools import gen_scale
+from tools import gen_scale, gen_sizing
 from tools.committed import ROOT, write_or_compare
 
 MARKED: Final = re.compile(r"(<!-- results: (\S+) -->\n).*?(<!-- /results -->)", re.S)
@@ -54,6 +54,8 @@ def render(name: str, sections: Mapping[str, Section]) -> str:
     """Raises LookupError if nothing is recorded under this name."""
     if name == "headline":
         return headline(sections)
+    if name == "sizing":
+        return gen_sizing.table(sections)
     # the plain runs by size, then those with flags
     series = sorted(
         (key for key in sections if key.startswith(f"{name}/")), key=lambda key: (" " in key, len(key), key)

@@ -11,12 +11,6 @@ from bench import processes
 from bench.masters import Group, Host
 from bench.scale.runs import Row
 
-CPU, MEMORY, DISK, NETWORK = (
-    "quiet: CPU of the leader",
-    "quiet: memory of the largest master",
-    "quiet: the leader's store on disk",
-    "quiet: network traffic of all masters",
-)
 MIB = 1 << 20
 
 
@@ -43,9 +37,9 @@ def measure(group: Group, seconds: float, on_etcd: bool) -> list[Row]:
     megabits = (_loopback_bytes() - sent) * 8 / 1e6 / seconds
     stored = sum(file.stat().st_blocks * 512 for file in (leader.data_dir / "store").rglob("*"))
     return [
-        (CPU, "cores", cores.pop(leader)),
+        ("quiet: CPU of the leader", "cores", cores.pop(leader)),
         ("quiet: CPU of the busier follower", "cores", max(cores.values())),
-        (MEMORY, "MiB", max(map(processes.resident_bytes, pids.values())) / MIB),
-        *([] if on_etcd else [(DISK, "MiB", stored / MIB)]),
-        (NETWORK, "Mbit/s", megabits),
+        ("quiet: memory of the largest master", "MiB", max(map(processes.resident_bytes, pids.values())) / MIB),
+        *([] if on_etcd else [("quiet: the leader's store on disk", "MiB", stored / MIB)]),
+        ("quiet: network traffic of all masters", "Mbit/s", megabits),
     ]
