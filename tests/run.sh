@@ -58,9 +58,13 @@ pytest() { python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" "
 
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 
+clippy() { cargo clippy --release --locked --workspace --all-targets -q -- -D warnings; }
+
 prepare_lint() {
     use_python
     use_go
+    say "compiling for clippy"
+    clippy >/dev/null 2>&1 || true # run_lint reports its findings
 }
 run_lint() {
     cargo fmt --all --check &&
@@ -70,7 +74,7 @@ run_lint() {
         lint-imports &&
         python -m tools generate --check &&
         sh python/dashboard-ui/build.sh --check &&
-        cargo clippy --release --locked --workspace --all-targets -q -- -D warnings
+        clippy
 }
 
 prepare_rust() {
