@@ -52,7 +52,7 @@ class Host:
     def knarr(self, *arguments: str) -> str:
         """Run a knarr command here. Raises CalledProcessError."""
         command = [COMMAND, *arguments, "--data-dir", str(self.data_dir)]
-        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=120).stdout
+        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=600).stdout
 
     def begin(self, *arguments: str) -> tuple[float, str]:
         """Start it with this command. Returns the seconds until its node is Ready, and the output."""

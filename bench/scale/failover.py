@@ -117,12 +117,9 @@ def kill_leader(group: Group) -> float:
     return time.monotonic()
 
 
-def restart(host: Host) -> float:
-    """Returns the time of the fault."""
-    began = time.monotonic()
+def restart(host: Host) -> None:
     host.knarr("down")
     host.knarr("up", "--detach", "--config=/dev/null")
-    return began
 
 
 def wait_for_step(file: Path, run: Future[dict[str, Any]]) -> float:
@@ -172,10 +169,15 @@ def cause_faults(
     group: Group, connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
 ) -> list[Row]:
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
+    restarts = []
     with writer.running():
-        for number, host in enumerate((None, *group.masters)):
+        sleep_until(began + CALM_SECONDS)
+        times.append(kill_leader(group))
+        for number, host in enumerate(group.masters, 1):
             sleep_until(began + CALM_SECONDS + number * FAULT_SECONDS)
-            times.append(kill_leader(group) if host is None else restart(host))
+            times.append(time.monotonic())
+            restart(host)
+            restarts.append(time.monotonic() - times[-1])
         sleep_until(began + CALM_SECONDS + FAULTS * FAULT_SECONDS)
         times.append(time.monotonic())
     counts, not_ready = [connections(host) for host in group.masters], were_not_ready(connect, since)
@@ -187,6 +189,7 @@ def cause_faults(
     return [
         ("leader killed: longest pause of writes", "s", pauses[0]),
         ("leader killed: until the service levels hold for good", "s", misses[0]),
+        ("each master restarted: longest `knarr down` and `knarr up`", "s", max(restarts)),
         ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
         ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
         ("were NotReady at any time", "nodes", not_ready),
