@@ -9,7 +9,7 @@ from typing import Final
 from bench import report
 from bench.results import KNARR, Section
 
-SIZES: Final = (1000, 5000, 10_000, 30_000, 100_000)
+SIZES: Final = {1000, 10_000, 30_000, 100_000}
 MEMORY: Final = "quiet: memory of the largest master"
 ROWS: Final = {
     "quiet: CPU of the leader": ("CPU of a master", "cores", 1),
@@ -26,16 +26,17 @@ def table(sections: Mapping[str, Section]) -> str:
     measured = sorted(int(run) for run in runs if run.isdigit())[-1]
     values = {each.label: next(iter(each.values.values())) for each in sections[f"failover/{measured}"].figures}
     [idle] = (each for each in sections["node"].figures if each.label == "idle memory of the control plane")
+    sizes = sorted(SIZES | {measured})
     lines = [
-        ["nodes", "unit", *(f"{size:,}" for size in SIZES)],
-        ["---", "---", *["---:"] * len(SIZES)],
-        ["source", "", *("measured" if size == measured else "computed" for size in SIZES)],
+        ["nodes", "unit", *(f"{size:,}" for size in sizes)],
+        ["---", "---", *["---:"] * len(sizes)],
+        ["source", "", *("measured" if size == measured else "computed" for size in sizes)],
     ]
     for label, (name, unit, divisor) in ROWS.items():
         fixed = idle.values[KNARR] if label == MEMORY else 0.0
-        amounts = ((fixed + (values[label] - fixed) * size / measured) / divisor for size in SIZES)
+        amounts = ((fixed + (values[label] - fixed) * size / measured) / divisor for size in sizes)
         lines.append([name, unit, *(report.number(float(f"{amount:.2g}")) for amount in amounts)])
     for mask in (24, 26):
-        prefixes = (mask - math.ceil(math.log2(size)) for size in SIZES)
+        prefixes = (mask - math.ceil(math.log2(size)) for size in sizes)
         lines.append([f"pod ranges, a /{mask} for each node", "", *(f"/{prefix}" for prefix in prefixes)])
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)

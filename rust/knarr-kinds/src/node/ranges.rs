@@ -295,7 +295,7 @@ mod tests {
     fn offer(master: &Nodes, held: &Held, uid: &str) -> String {
         let status = value!({ "nodeInfo": { "containerRuntimeVersion": "containerd://2" } });
         let mut node = value!({ "metadata": { "name": "n", "uid": uid }, "status": status });
-        let claims = master.allocate(held, &mut node, None, "").ok().expect("no refusal");
+        let claims = master.allocate(held, &mut node, None, "").expect("no refusal");
         claims.take.into_iter().next().expect("a range")
     }
 
