@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use hashbrown::HashMap;
-use knarr_base::Revision;
 use knarr_store::Record;
 use knarr_value::stored::StoredRef;
 use knarr_value::{FieldSelector, LabelSelector, Str, Value};
@@ -21,7 +20,8 @@ use knarr_value::{FieldSelector, LabelSelector, Str, Value};
 use crate::changed::{self, ChangedFields};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
-use crate::recent::Recent;
+use crate::matched::Matched;
+use crate::occurrences::NAME;
 use crate::wheel::Place;
 
 /// The selection of a watcher within a resource.
@@ -99,7 +99,7 @@ impl<'a> States<'a> {
     }
 }
 
-fn field_of<'a>(stored: &StoredRef<'a>, key: Key<'a>, field: &str) -> Cow<'a, str> {
+pub(crate) fn field_of<'a>(stored: &StoredRef<'a>, key: Key<'a>, field: &str) -> Cow<'a, str> {
     match field {
         "metadata.name" => key.name.into(),
         "metadata.namespace" => key.namespace.into(),
@@ -168,6 +168,8 @@ pub(crate) struct Class {
     /// Watchers that have read the whole log.
     caught_up: u32,
     home: Home,
+    /// Only for a class that is shared and not narrow.
+    pub matched: Option<Box<Matched>>,
 }
 
 /// The index that contains a class.
@@ -192,6 +194,7 @@ impl Class {
             watchers: 0,
             caught_up: 0,
             home,
+            matched: None,
         }
     }
 
@@ -216,24 +219,17 @@ impl Class {
         }
     }
 
-    /// Whether a change may concern this class, by the index that contains it. Cheaper than the selection itself.
-    pub fn may_select(&self, indexed: &[Str], key: Key<'_>, entry: &Entry) -> bool {
+    /// For a narrow class, a field and the value that all its objects have in it.
+    pub fn required_field<'a>(&'a self, indexed: &'a [Str]) -> Option<(&'a str, &'a str)> {
         match &self.home {
-            Home::Name(name) => key.name == name,
-            Home::Field(field, value) => entry.has(indexed, *field, value),
-            Home::All | Home::Namespace(_) | Home::Label(..) => {
-                self.selection.namespace.as_deref().is_none_or(|namespace| namespace == key.namespace)
-            }
+            Home::Name(name) => Some((NAME, name)),
+            Home::Field(field, value) => Some((&indexed[*field], value)),
+            Home::All | Home::Namespace(_) | Home::Label(..) => None,
         }
     }
 
-    /// Whether it is known that no change after `from` concerns this class.
-    pub fn has_missed_nothing(&self, from: Revision, recent: &Recent) -> bool {
-        match &self.home {
-            Home::Name(name) => recent.is_without(from, (NAME, name.as_str())),
-            Home::Field(field, value) => recent.is_without(from, (*field, value.as_str())),
-            Home::All | Home::Namespace(_) | Home::Label(..) => false,
-        }
+    pub fn is_shared(&self) -> bool {
+        self.watchers > 1
     }
 
     /// Whether an index finds the few objects that this class selects.
@@ -260,6 +256,7 @@ impl Class {
             self.log.pop_front();
             self.first += 1;
         }
+        self.matched.take_if(|matched| !matched.trim(ring_first));
         self.log.push_back((ring_position, kind));
         self.caught_up = 0;
         wake.extend(self.slots.iter_mut().filter_map(|slot| slot.waker.take()));
@@ -316,9 +313,6 @@ impl Class {
         }
     }
 }
-
-/// What stands for the name in `Recent`. Fields have their position in `indexed`.
-const NAME: usize = usize::MAX;
 
 /// All classes of a resource, with their indexes.
 #[derive(Debug, Default)]
@@ -414,17 +408,8 @@ impl Classes {
         }
     }
 
-    /// The classes that a change may affect, each once. `states` are the object's new and previous stored form. What the
-    /// change is about is added to `recent`.
-    pub fn candidates(
-        &self,
-        revision: Revision,
-        key: Key<'_>,
-        states: [Option<&Record>; 2],
-        found: &mut Vec<u32>,
-        recent: &mut Recent,
-    ) {
-        recent.add(revision, (NAME, key.name));
+    /// The classes that a change may affect, each once. `states` are the object's new and previous stored form.
+    pub fn candidates(&self, key: Key<'_>, states: [Option<&Record>; 2], found: &mut Vec<u32>) {
         found.clear();
         found.extend_from_slice(&self.all);
         if let Some(ids) = self.by_namespace.get(key.namespace) {
@@ -434,18 +419,13 @@ impl Classes {
             found.extend_from_slice(ids);
         }
         if self.by_label.is_empty() && self.by_field.iter().all(HashMap::is_empty) {
-            if !self.indexed.is_empty() {
-                recent.omit(revision);
-            }
             return;
         }
         let stored = states.map(|state| state.and_then(|record| knarr_value::stored::decode(&record.value).ok()));
         let before = found.len();
         for state in stored.iter().flatten() {
-            for (position, (field, values)) in self.indexed.iter().zip(&self.by_field).enumerate() {
-                let value = state.selectable(field);
-                recent.add(revision, (position, &*value));
-                if let Some(ids) = values.get(&*value) {
+            for (field, values) in self.indexed.iter().zip(&self.by_field).filter(|(_, values)| !values.is_empty()) {
+                if let Some(ids) = values.get(&*state.selectable(field)) {
                     found.extend_from_slice(ids);
                 }
             }

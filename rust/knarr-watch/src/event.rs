@@ -5,7 +5,6 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::Record;
-use knarr_value::{Str, stored};
 
 use crate::changed::ChangedFields;
 
@@ -63,8 +62,6 @@ pub(crate) struct Entry {
     pub previous: Option<Arc<Record>>,
     /// Nanoseconds of the hub's clock when it arrived.
     pub at: u64,
-    /// For each indexed field its value after and before the change, for resuming watchers.
-    values: OnceLock<Box<[[Str; 2]]>>,
     /// The first fields that a watcher asked about, and whether they changed. Thousands of resuming agents ask the same.
     pub compared: OnceLock<Box<(ChangedFields, bool)>>,
     frames: OnceLock<Box<Frame>>,
@@ -88,37 +85,13 @@ impl Entry {
         previous: Option<Arc<Record>>,
         at: u64,
     ) -> Self {
-        Self {
-            revision,
-            key,
-            record,
-            previous,
-            at,
-            values: OnceLock::new(),
-            compared: OnceLock::new(),
-            frames: OnceLock::new(),
-        }
+        Self { revision, key, record, previous, at, compared: OnceLock::new(), frames: OnceLock::new() }
     }
 
     /// The estimated memory of this entry when it arrives. A frame is about as long as its object.
     pub fn weight(&self) -> usize {
         let size = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
         size(&self.record) * 2 + size(&self.previous) + self.key.len() + size_of::<Self>()
-    }
-
-    /// Whether the field at this place of `indexed` had this value before or after the change. The records are decoded
-    /// once, however many watchers ask.
-    pub fn has(&self, indexed: &[Str], field: usize, value: &str) -> bool {
-        let values = self.values.get_or_init(|| {
-            let states = [&self.record, &self.previous];
-            let states = states.map(|state| stored::decode(&state.as_ref()?.value).ok());
-            let value = |field: &Str| {
-                let of = |state: &Option<stored::StoredRef<'_>>| Some(Str::from(&*state.as_ref()?.selectable(field)));
-                states.each_ref().map(|state| of(state).unwrap_or_default())
-            };
-            indexed.iter().map(value).collect()
-        });
-        values[field].iter().any(|known| known == value)
     }
 
     /// The size of the object, in the larger of its states.

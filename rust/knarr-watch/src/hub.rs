@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use crate::class::{Classes, Key};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::index::Index;
-use crate::recent::Recent;
+use crate::occurrences::Occurrences;
 use crate::replays::Replays;
 use crate::ring::Ring;
 use crate::wakes::{Sleeper, Wakes};
@@ -90,7 +90,7 @@ pub(crate) struct Resource {
 pub(crate) struct State {
     pub ring: Ring,
     pub classes: Classes,
-    pub recent: Recent,
+    pub occurrences: Occurrences,
     pub wheel: Wheel,
     /// The hub's revision when bookmarks were last requested.
     pub bookmarked: Revision,
@@ -254,8 +254,10 @@ impl Hub {
     pub fn tick(&self) {
         let now = self.shared.second();
         let mut due = Vec::new();
+        let mut unused = Vec::new(); // freed at the end, without a lock that writes wait for
         self.each_resource(|resource, state, _| {
-            resource.replays.remove_unused(now);
+            unused.extend(resource.replays.take_unused(now));
+            state.occurrences.remove_evicted(&state.ring);
             while let Some((second, places)) = state.wheel.pop(now) {
                 for place in places {
                     let Some(slot) = state.classes.slot(place).filter(|slot| slot.next == second) else { continue };
@@ -350,7 +352,7 @@ impl Resource {
             state: Mutex::new(State {
                 ring: Ring::new(floor),
                 classes: Classes::new(indexed.iter().map(|field| Str::from(*field)).collect()),
-                recent: Recent::new(floor),
+                occurrences: Occurrences::default(),
                 wheel: Wheel::default(),
                 bookmarked: floor,
                 index: None,
@@ -416,7 +418,7 @@ impl Resource {
 
     fn push(&self, shared: &Shared, change: &Change, now: u64, wake: &mut Vec<Waker>) {
         let mut state = self.state.lock();
-        let State { ring, classes, index, candidates, recent, .. } = &mut *state;
+        let State { ring, classes, index, candidates, .. } = &mut *state;
         if let Some(index) = index {
             index.change(&change.key, change.record.as_deref(), change.previous.as_deref());
         }
@@ -427,8 +429,7 @@ impl Resource {
         shared.evict(ring);
         let key = Key::parse(&change.key[self.prefix.len()..]);
         let (new, old) = (change.record.as_deref(), change.previous.as_deref());
-        classes.candidates(change.revision, key, [new, old], candidates, recent);
-        recent.clean(ring.floor());
+        classes.candidates(key, [new, old], candidates);
         let states = crate::class::States::new(&entry);
         for id in candidates.iter() {
             let class = classes.get_mut(*id);

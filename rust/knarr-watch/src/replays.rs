@@ -56,9 +56,8 @@ impl Replays {
         Ok(replay)
     }
 
-    pub fn remove_unused(&self, now: u32) {
-        if let Some(mut kept) = self.kept.try_lock() {
-            kept.retain(|one| now.saturating_sub(one.used) <= KEPT_SECONDS);
-        }
+    pub fn take_unused(&self, now: u32) -> Vec<Arc<Replay>> {
+        let Some(mut kept) = self.kept.try_lock() else { return Vec::new() };
+        kept.extract_if(.., |one| now.saturating_sub(one.used) > KEPT_SECONDS).map(|one| one.replay).collect()
     }
 }

@@ -11,6 +11,7 @@
 //! store's history.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use knarr_base::Revision;
@@ -37,6 +38,14 @@ impl Ring {
         self.first
     }
 
+    pub fn end(&self) -> u64 {
+        self.first + self.entries.len() as u64
+    }
+
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -60,9 +69,11 @@ impl Ring {
         self.floor
     }
 
-    /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order.
+    /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order. Each
+    /// gets the position that it had before it was evicted.
     pub fn recall(&mut self, older: Vec<Entry>, floor: Revision) {
-        for entry in older.into_iter().rev() {
+        let remaining = self.entries.iter().take_while(|entry| entry.revision == self.floor).count();
+        for entry in older.into_iter().rev().skip(remaining) {
             self.bytes += entry.weight();
             self.entries.push_front(Arc::new(entry));
             self.first -= 1;
@@ -87,17 +98,18 @@ impl Ring {
         }
     }
 
+    /// The position of the first change with a revision greater than `from`, or the end. `None` if some were evicted.
+    pub fn position_after(&self, from: Revision) -> Option<u64> {
+        (from >= self.floor).then(|| self.first + self.entries.partition_point(|entry| entry.revision <= from) as u64)
+    }
+
     /// Positions and entries with a revision greater than `from`. `None` if some of them were evicted.
     pub fn since(&self, from: Revision) -> Option<impl Iterator<Item = (u64, &Arc<Entry>)>> {
-        if from < self.floor {
-            return None;
-        }
-        let start = self.entries.partition_point(|entry| entry.revision <= from);
-        Some(
-            self.entries
-                .range(start..)
-                .enumerate()
-                .map(move |(index, entry)| (self.first + (start + index) as u64, entry)),
-        )
+        Some(self.range(self.position_after(from)?..self.end()))
+    }
+
+    /// The entries that it has at these positions.
+    pub fn range(&self, positions: Range<u64>) -> impl Iterator<Item = (u64, &Arc<Entry>)> {
+        positions.filter_map(|position| Some((position, self.get(position)?)))
     }
 }

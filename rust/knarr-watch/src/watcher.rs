@@ -5,6 +5,8 @@
 //! it continues from the store's history, at the last delivered revision. If that has been compacted too, or is long
 //! and the watch narrow, the stream ends with a 410.
 
+mod resume;
+
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -13,23 +15,18 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_base::limits::INLINE_BYTES_MAX;
-use knarr_store::{KeySpace, Record, StoreError};
+use knarr_store::Record;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
 use crate::changed::ChangedFields;
-use crate::class::{Key, Selection, Slot, States};
+use crate::class::{Selection, Slot};
 use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::hub::{Resource, ResourceId, Shared, State};
-use crate::replays::Replay;
 
 /// Number of events read from the ring under one lock.
 const BATCH: usize = 32;
-
-/// A watch of one name or one node does not read more revisions than this from the store's history. Its client lists a
-/// few objects by index instead, which is cheaper by far when thousands of nodes have to catch up.
-const NARROW_HISTORY_MAX: u64 = 10_000;
 
 /// The assumed size of one object: a pod with one or two containers.
 const INITIAL_OBJECT_BYTES: usize = 2 << 10;
@@ -431,111 +428,6 @@ impl Watcher {
                 self.last_count = 1;
             }
         }
-    }
-
-    /// Joins the class again, after `last`. Errors: the oldest revision in the history.
-    fn resume(&mut self) -> Result<(), Revision> {
-        let resource = Arc::clone(&self.resource);
-        // Try only the ring at first. The store's history is read without the lock, because that may take long.
-        let mut history: Option<Events> = None;
-        let mut recalled = false;
-        let mut reached = self.last;
-        loop {
-            let mut state = resource.state.lock();
-            let State { ring, classes, recent, .. } = &mut *state;
-            let indexed = classes.indexed();
-            let class = classes.get_mut(self.class);
-            // Events of `last` itself are checked again if some of that revision may be missing.
-            let from = if history.is_none() && self.last_count > 0 {
-                Revision(self.last.0.saturating_sub(1))
-            } else {
-                reached
-            };
-            if history.is_none() && from >= ring.floor() && class.has_missed_nothing(from, recent) {
-                let end = class.end();
-                class.advance(self.position, end);
-                self.position = end;
-                self.backlog = None;
-                return Ok(());
-            }
-            let prefix = resource.prefix.len();
-            let candidates: Option<Vec<_>> = ring.since(from).map(|since| {
-                let found =
-                    since.filter(|(_, entry)| class.may_select(&indexed, Key::parse(&entry.key[prefix..]), entry));
-                found.map(|(position, entry)| (position, Arc::clone(entry))).collect()
-            });
-            if let Some(candidates) = candidates {
-                let end = class.end();
-                class.advance(self.position, end);
-                self.position = end;
-                // Selectors can take long, and every write waits for this lock.
-                let selection = class.selection.clone();
-                drop(state);
-                let mut skip = if history.is_none() { self.last_count } else { 0 };
-                let mut positions = VecDeque::new();
-                for (position, entry) in candidates {
-                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix..]), &selection);
-                    let Some(kind) = kind else { continue };
-                    if skip > 0 && entry.revision == self.last {
-                        skip -= 1;
-                    } else if let Some(entries) = &mut history {
-                        entries.push_back((entry, kind));
-                    } else {
-                        positions.push_back((position, kind));
-                    }
-                }
-                self.backlog = match history {
-                    Some(entries) => (!entries.is_empty()).then(|| Box::new(Backlog::History(entries))),
-                    None => (!positions.is_empty()).then(|| Box::new(Backlog::Ring(positions))),
-                };
-                return Ok(());
-            }
-            let (selection, narrow, floor) = (class.selection.clone(), class.is_narrow(), ring.floor());
-            drop(state);
-            if history.is_none() && !std::mem::replace(&mut recalled, true) {
-                resource.recall(&self.shared, from);
-                continue;
-            }
-            if narrow && self.shared.seen().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
-                return Err(floor);
-            }
-            let (entries, newest) = self.history(&selection, (!narrow).then_some(floor))?;
-            // The ring may have dropped events while we read; then read again, from a later position.
-            history = Some(entries);
-            reached = newest;
-        }
-    }
-
-    /// This watcher's events after `last` from the store's history, and the revision up to which they are complete.
-    /// share_to: other watchers have this selection too, and their result will do if it reaches this revision.
-    fn history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
-        let (store, prefix) = (&self.shared.store, &self.resource.prefix);
-        // Read first, because the history already contains everything that the hub has seen.
-        let newest = self.shared.seen();
-        let from = Revision(self.last.0 + u64::from(self.last_count == 0));
-        let read = || {
-            let events =
-                store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
-                    let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
-                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
-                    Some((Arc::new(entry), kind))
-                });
-            Ok(Replay { from, to: newest, events: events.collect() })
-        };
-        let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
-            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.second(), read),
-            None => read().map(Arc::new),
-        };
-        let replay = match replay {
-            Ok(replay) => replay,
-            Err(StoreError::Compacted { .. }) => return Err(store.compacted(KeySpace::Cluster)),
-            // A future revision has no history yet.
-            Err(_) => return Ok((VecDeque::new(), newest.max(self.last))),
-        };
-        let events = &replay.events[replay.events.partition_point(|(entry, _)| entry.revision < from)..];
-        let of_last = events.iter().take_while(|(entry, _)| entry.revision == self.last).count();
-        let sent = of_last.min(self.last_count as usize);
-        Ok((events[sent..].iter().cloned().collect(), replay.to.max(self.last)))
     }
 }
 

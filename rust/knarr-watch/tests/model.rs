@@ -97,6 +97,11 @@ enum Step {
     /// An unrelated key: revisions that this resource does not see.
     Other,
     Start(Selects),
+    /// Starts another with the selection of one, so many changes back.
+    Join {
+        watcher: usize,
+        back: usize,
+    },
     /// Reads up to `count` events of one watcher: few for a slow one.
     Read {
         watcher: usize,
@@ -129,6 +134,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => key().prop_map(|key| Step::Delete { key }),
         1 => Just(Step::Other),
         2 => selects().prop_map(Step::Start),
+        3 => (0..3usize, 1..30usize).prop_map(|(watcher, back)| Step::Join { watcher, back }),
         4 => (0..8usize, 1..20usize).prop_map(|(watcher, count)| Step::Read { watcher, count }),
         1 => (0..8usize).prop_map(|watcher| Step::Reconnect { watcher }),
         1 => Just(Step::Restart),
@@ -266,6 +272,14 @@ fn run(steps: Vec<Step>, ring_bytes_max: usize) {
                 let watcher = world.watch(&selects, from, None);
                 watching.push(Watching { watcher, selects, from, got: Vec::new(), told: from });
             }
+            Step::Join { watcher, back } => {
+                if let (Some(one), Some(change)) = (watching.get(watcher), changes.iter().rev().take(back).next_back())
+                {
+                    let (selects, from) = (one.selects.clone(), change.0);
+                    let watcher = world.watch(&selects, from, None);
+                    watching.push(Watching { watcher, selects, from, got: Vec::new(), told: from });
+                }
+            }
             Step::Read { watcher, count } => {
                 if let Some(one) = watching.get_mut(watcher) {
                     one.read(count);
@@ -312,6 +326,12 @@ proptest! {
     #[test]
     fn a_ring_that_forgets_loses_nothing(steps in steps()) {
         run(steps, 600);
+    }
+
+    /// A ring of about ten entries: what was found in it for earlier watchers is partly evicted.
+    #[test]
+    fn a_short_ring_loses_nothing(steps in steps()) {
+        run(steps, 6_000);
     }
 }
 

@@ -1,0 +1,71 @@
+//! Where in the ring an object's name, or a value of an indexed field, occurs.
+//!
+//! A node's watches end every few minutes and start again, and after a failover those of thousands of nodes do so at
+//! once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands. The
+//! index is built when a watch asks, so writes pay nothing for it.
+
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+use hashbrown::{DefaultHashBuilder, HashMap};
+use knarr_value::{Str, stored};
+
+use crate::class::{Key, field_of};
+use crate::ring::Ring;
+
+/// Evicted positions are removed once the index has this many more than the ring's entries can account for.
+const STALE_MIN: usize = 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Occurrences {
+    by_field: HashMap<Str, Positions>,
+    hasher: DefaultHashBuilder,
+}
+
+#[derive(Debug, Default)]
+struct Positions {
+    covered: Range<u64>,
+    /// The hash of a value before or after a change, and the change's position.
+    by_hash: BTreeSet<(u64, u64)>,
+}
+
+impl Occurrences {
+    /// The positions from `start` on, in order, of the changes in which a field has this value, and rarely of others.
+    /// prefix: the length of the resource's part of a key.
+    pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
+        let known = self.by_field.entry(Str::from(field)).or_default();
+        if start > known.covered.end {
+            *known = Positions { covered: start..start, by_hash: BTreeSet::new() };
+        }
+        for (position, entry) in ring.range(start..known.covered.start).chain(ring.range(known.covered.end..ring.end()))
+        {
+            let key = Key::parse(&entry.key[prefix..]);
+            let mut add = |value: &str| known.by_hash.insert((self.hasher.hash_one(value), position));
+            if field == NAME {
+                add(key.name);
+                continue;
+            }
+            for record in entry.record.iter().chain(&entry.previous) {
+                if let Ok(object) = stored::decode(&record.value) {
+                    add(&field_of(&object, key, field));
+                }
+            }
+        }
+        known.covered = known.covered.start.min(start)..ring.end();
+        if known.by_hash.len() > 4 * ring.len() + STALE_MIN {
+            known.by_hash.retain(|(_, position)| *position >= ring.first());
+            known.covered.start = known.covered.start.max(ring.first());
+        }
+        let hash = self.hasher.hash_one(value);
+        known.by_hash.range((hash, start)..=(hash, u64::MAX)).map(|(_, position)| *position).collect()
+    }
+
+    /// Frees the indexes of which the ring has no entry left.
+    pub fn remove_evicted(&mut self, ring: &Ring) {
+        self.by_field.retain(|_, known| known.covered.end > ring.first());
+    }
+}
+
+/// The field that is read from the key.
+pub(crate) const NAME: &str = "metadata.name";

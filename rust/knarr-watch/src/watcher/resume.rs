@@ -1,0 +1,140 @@
+//! How a watcher finds the events that it has missed: in the ring, or else in the store's history.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use knarr_base::Revision;
+use knarr_store::{KeySpace, StoreError};
+
+use super::{Backlog, Events, Watcher};
+use crate::class::{Key, Selection, States};
+use crate::event::{Entry, Kind};
+use crate::hub::State;
+use crate::replays::Replay;
+
+/// A watch of one name or one node does not read more revisions than this from the store's history. Its client lists a
+/// few objects by index instead, which is cheaper by far when thousands of nodes have to catch up.
+const NARROW_HISTORY_MAX: u64 = 10_000;
+
+/// A change in the ring that may concern a class: its position, and its effect if that is already known.
+type Candidate = (u64, Arc<Entry>, Option<Kind>);
+
+impl Watcher {
+    /// Joins the class again, after `last`. Errors: the oldest revision in the history.
+    pub(super) fn resume(&mut self) -> Result<(), Revision> {
+        let resource = Arc::clone(&self.resource);
+        // Try only the ring at first. The store's history is read without the lock, because that may take long.
+        let mut history: Option<Events> = None;
+        let mut recalled = false;
+        let mut reached = self.last;
+        loop {
+            let mut state = resource.state.lock();
+            // Events of `last` itself are checked again if some of that revision may be missing.
+            let sent = if history.is_none() { self.last_count } else { 0 };
+            let from = if sent > 0 { Revision(self.last.0.saturating_sub(1)) } else { reached };
+            let (start, end, floor) = (state.ring.position_after(from), state.ring.end(), state.ring.floor());
+            let candidates = start.map(|start| self.candidates(&mut state, start));
+            let class = state.classes.get_mut(self.class);
+            let (selection, narrow, shared) = (class.selection.clone(), class.is_narrow(), class.is_shared());
+            if let Some((start, candidates)) = start.zip(candidates) {
+                let joined = class.end();
+                class.advance(self.position, joined);
+                self.position = joined;
+                // Selectors can take long, and every write waits for this lock.
+                drop(state);
+                let events = self.matching(candidates, &selection);
+                let mut positions: VecDeque<_> = events.iter().map(|(position, _, kind)| (*position, *kind)).collect();
+                if shared && !narrow && start < end {
+                    let mut state = resource.state.lock();
+                    state.classes.get_mut(self.class).matched.get_or_insert_default().add(start..end, &positions);
+                }
+                let of_last = events.iter().take_while(|(_, entry, _)| entry.revision == self.last).count();
+                positions.drain(..of_last.min(sent as usize));
+                self.backlog = match history {
+                    Some(mut entries) => {
+                        entries.extend(events.into_iter().map(|(_, entry, kind)| (entry, kind)));
+                        (!entries.is_empty()).then(|| Box::new(Backlog::History(entries)))
+                    }
+                    None => (!positions.is_empty()).then(|| Box::new(Backlog::Ring(positions))),
+                };
+                return Ok(());
+            }
+            drop(state);
+            if history.is_none() && !std::mem::replace(&mut recalled, true) {
+                resource.recall(&self.shared, from);
+                continue;
+            }
+            if narrow && self.shared.seen().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {
+                return Err(floor);
+            }
+            let (entries, newest) = self.history(&selection, (!narrow).then_some(floor))?;
+            // The ring may have dropped events while we read; then read again, from a later position.
+            history = Some(entries);
+            reached = newest;
+        }
+    }
+
+    /// The changes from a position of the ring on that may concern this watcher's class, in order.
+    fn candidates(&self, state: &mut State, start: u64) -> Vec<Candidate> {
+        let State { ring, classes, occurrences, .. } = state;
+        let (indexed, prefix) = (classes.indexed(), self.resource.prefix.len());
+        let class = classes.get_mut(self.class);
+        let at = |position: u64, kind| Some((position, Arc::clone(ring.get(position)?), kind));
+        if let Some((field, value)) = class.required_field(&indexed) {
+            let positions = occurrences.since(ring, prefix, start, field, value);
+            return positions.into_iter().filter_map(|position| at(position, None)).collect();
+        }
+        let namespace = class.selection.namespace.as_deref();
+        let unknown = |range| {
+            let is_in = |entry: &Entry| namespace.is_none_or(|it| it == Key::parse(&entry.key[prefix..]).namespace);
+            let found = ring.range(range).filter(move |(_, entry)| is_in(entry));
+            found.map(|(position, entry)| (position, Arc::clone(entry), None))
+        };
+        let Some(matched) = &class.matched else { return unknown(start..ring.end()).collect() };
+        let (covered, known) = matched.since(start);
+        let known = known.filter_map(|(position, kind)| at(*position, Some(*kind)));
+        unknown(start..covered.start).chain(known).chain(unknown(covered.end..ring.end())).collect()
+    }
+
+    fn matching(&self, candidates: Vec<Candidate>, selection: &Selection) -> Vec<(u64, Arc<Entry>, Kind)> {
+        let prefix = self.resource.prefix.len();
+        let effect = |entry: &Entry| States::new(entry).transition(Key::parse(&entry.key[prefix..]), selection);
+        let event = |(position, entry, known): Candidate| {
+            let kind = known.or_else(|| effect(&entry))?;
+            Some((position, entry, kind))
+        };
+        candidates.into_iter().filter_map(event).collect()
+    }
+
+    /// This watcher's events after `last` from the store's history, and the revision up to which they are complete.
+    /// share_to: other watchers have this selection too, and their result will do if it reaches this revision.
+    fn history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
+        let (store, prefix) = (&self.shared.store, &self.resource.prefix);
+        // Read first, because the history already contains everything that the hub has seen.
+        let newest = self.shared.seen();
+        let from = Revision(self.last.0 + u64::from(self.last_count == 0));
+        let read = || {
+            let events =
+                store.history_of(KeySpace::Cluster, (from, newest), prefix)?.into_iter().filter_map(|change| {
+                    let entry = Entry::new(change.revision, change.key, change.record, change.previous, 0);
+                    let kind = States::new(&entry).transition(Key::parse(&entry.key[prefix.len()..]), selection)?;
+                    Some((Arc::new(entry), kind))
+                });
+            Ok(Replay { from, to: newest, events: events.collect() })
+        };
+        let replay = match share_to.filter(|_| from > store.compacted(KeySpace::Cluster)) {
+            Some(to) => self.resource.replays.get(selection.identity(), (from, to), self.shared.second(), read),
+            None => read().map(Arc::new),
+        };
+        let replay = match replay {
+            Ok(replay) => replay,
+            Err(StoreError::Compacted { .. }) => return Err(store.compacted(KeySpace::Cluster)),
+            // A future revision has no history yet.
+            Err(_) => return Ok((VecDeque::new(), newest.max(self.last))),
+        };
+        let events = &replay.events[replay.events.partition_point(|(entry, _)| entry.revision < from)..];
+        let of_last = events.iter().take_while(|(entry, _)| entry.revision == self.last).count();
+        let sent = of_last.min(self.last_count as usize);
+        Ok((events[sent..].iter().cloned().collect(), replay.to.max(self.last)))
+    }
+}
