@@ -29,6 +29,11 @@ const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// How long a leader that shuts down waits for its successor.
 const HAND_OVER: Duration = Duration::from_secs(1);
 
+/// In place of [`UNHURRIED_SYNC_MS`] in a group, where each entry costs a sync and messages on every member.
+const UNHURRIED_IN_GROUP: Duration = Duration::from_millis(25);
+/// So many commands that could wait are worth an entry at once.
+const UNHURRIED_MAX: usize = 32;
+
 /// A command on its way to the log.
 pub(crate) struct Proposal {
     pub command: Vec<u8>,
@@ -68,13 +73,13 @@ impl Queue {
         self.proposals.push(proposal);
     }
 
-    fn is_idle(&self) -> bool {
-        self.proposals.is_empty() && self.has_time()
+    pub fn proposals_can_wait(&self) -> bool {
+        self.proposals.len() == self.unhurried && self.unhurried < UNHURRIED_MAX && !self.closed
     }
 
     /// Whether the queue contains only commands that can wait longer.
     fn has_time(&self) -> bool {
-        self.proposals.len() == self.unhurried
+        self.proposals_can_wait()
             && self.reads.is_empty()
             && self.inputs.is_empty()
             && self.changes.is_empty()
@@ -82,7 +87,6 @@ impl Queue {
             && !self.snapshot
             && self.roll.is_none()
             && !self.hand_over
-            && !self.closed
     }
 }
 
@@ -213,28 +217,32 @@ impl Driver {
         }
     }
 
-    /// Waits for something to do.
+    /// Waits for something to do. Commands that can wait stay in the queue until others come, or their time is up.
     fn next(&mut self, tick: Duration) -> Queue {
+        let next_tick = self.replica.needs_ticks().then(|| self.ticked + tick);
+        let alone = self.replica.membership().members.len() == 1;
+        let due = self.taken + if alone { Duration::from_millis(UNHURRIED_SYNC_MS) } else { UNHURRIED_IN_GROUP };
         let mut queue = self.shared.queue.lock();
-        if !self.replica.needs_ticks() {
-            while queue.is_idle() {
-                self.shared.wake.wait_for(&mut queue, Duration::MAX);
-            }
-            self.ticked = std::time::Instant::now();
-        }
-        while queue.is_idle() {
-            let left = tick.saturating_sub(self.ticked.elapsed());
-            if left.is_zero() || !self.shared.wake.wait_for(&mut queue, left) {
+        while queue.has_time() {
+            let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
+                Some(until) => self.shared.wake.wait_until(&mut queue, until),
+                None => self.shared.wake.wait_for(&mut queue, Duration::MAX),
+            };
+            if !woken {
                 break;
             }
         }
-        if !queue.proposals.is_empty() {
-            let company = self.taken + Duration::from_millis(UNHURRIED_SYNC_MS);
-            while queue.has_time() && self.shared.wake.wait_until(&mut queue, company) {}
-            self.taken = std::time::Instant::now();
+        let now = std::time::Instant::now();
+        if next_tick.is_none() {
+            self.ticked = now;
         }
-        let (waiting, bytes, closed) = (queue.waiting, queue.bytes, queue.closed);
-        std::mem::replace(&mut *queue, Queue { waiting, bytes, closed, ..Queue::default() })
+        let mut left = Queue { waiting: queue.waiting, bytes: queue.bytes, closed: queue.closed, ..Queue::default() };
+        if queue.proposals_can_wait() && now < due {
+            (left.proposals, left.unhurried) = (std::mem::take(&mut queue.proposals), queue.unhurried);
+        } else if !queue.proposals.is_empty() {
+            self.taken = now;
+        }
+        std::mem::replace(&mut *queue, left)
     }
 
     /// Processes what a connection received. Returns whom to notify after it has been processed.

@@ -401,9 +401,9 @@ fn offer(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
         return false;
     }
     let Some(proposal) = proposal.take() else { return true };
-    // Only the first of those that can wait is checked. The thread waits for the others with a timer.
-    let wakes = !proposal.unhurried || queue.proposals.is_empty();
     queue.push(proposal);
+    // The first of those that can wait starts the thread's timer.
+    let wakes = !queue.proposals_can_wait() || queue.proposals.len() == 1;
     drop(queue);
     if wakes {
         shared.wake.notify();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use knarr_base::MemberId;
 use knarr_io::{LocalStore, MembershipError, Options, members};
 use knarr_raft::Identity;
-use knarr_store::{Compare, KeySpace, Store, StoreError, put};
+use knarr_store::{Compare, KeySpace, Standing, Store, StoreError, put};
 
 /// Members, each with its own directory. All are deleted when the test ends.
 struct Group {
@@ -185,6 +185,40 @@ async fn who_was_away_for_long_and_who_is_new_gets_a_snapshot() {
     group.settled().await;
     group.equal().await;
     assert_eq!(group.any().unwrap().members().0.members.len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_a_large_store_returns_without_a_snapshot_and_serves_once_it_has_caught_up() {
+    let mut group = Group::of(3, "absent").await;
+    let leader = group.leader().unwrap();
+    let (writer, away) = (group.stores[leader].clone().unwrap(), (leader + 1) % 3);
+    let write = async |key: u64| {
+        let noise = (0..12_500).flat_map(|at| knarr_base::rng::mix(key << 32 | at).to_le_bytes());
+        writer.txn(put(SPACE, format!("k{key}"), noise.collect::<Vec<u8>>())).await.unwrap().revision
+    };
+    let has_large_snapshot = |dir: PathBuf| {
+        let snapshots =
+            std::fs::read_dir(dir).unwrap().flatten().filter(|it| it.path().extension() == Some("snap".as_ref()));
+        snapshots.filter_map(|it| it.metadata().ok()).any(|it| it.len() > 6 << 20)
+    };
+    for key in (0..80).cycle().take_while(|_| !has_large_snapshot(group.dir.join(leader.to_string()))) {
+        write(key).await;
+    }
+    group.equal().await;
+    group.stores[away].take().unwrap().close();
+    until("it counts as gone", || writer.members().1.iter().any(|member| !member.heard)).await;
+    let mut last = writer.revision(SPACE);
+    for key in (0..80).cycle().take(200) {
+        last = write(key).await; // 20 MB: more than is kept in any case
+    }
+    group.open(away, None);
+    let back = group.stores[away].clone().unwrap();
+    while !back.standing().serves {
+        back.standing_after(Standing { serves: false, ..back.standing() }).await;
+    }
+    assert_eq!(back.revision(SPACE), last);
+    // Another member's snapshot would have left the log empty.
+    until("the entries are in its log", || back.stats().log_bytes > 16 << 20 || back.stats().snapshots > 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

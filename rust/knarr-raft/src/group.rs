@@ -9,6 +9,7 @@
 //!
 //! This is the same for any number of members. A single member starts an election at once ([`Group::campaign`]).
 
+mod retention;
 mod snapshots;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::{Disk, DiskError, DiskErrorKind, LogIndex, MemberId, Net, Rng, Term, limits};
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message, MessageType, SnapshotMetadata};
-use raft::{Config, INVALID_ID, ProgressState, RawNode, SnapshotStatus, StateRole};
+use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
 
 use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
@@ -117,6 +118,8 @@ pub struct Group {
     /// Bytes in the log when the last snapshot began, and the size of that snapshot.
     snapshot_at_bytes: u64,
     started_bytes: u64,
+    /// See [`Group::keep_for_absent`].
+    absent_bytes_max: usize,
 }
 
 impl Group {
@@ -190,6 +193,7 @@ impl Group {
             newest: pages.is_some().then_some(snapshot),
             begun: None,
             started_bytes,
+            absent_bytes_max: 0,
         };
         Ok(Started { group, pages, snapshot_bytes })
     }
@@ -517,34 +521,6 @@ impl Group {
                 }
             }
         }
-    }
-
-    /// Drops applied entries that probably nobody needs.
-    fn forget(&mut self) {
-        let applied = self.applied.0;
-        if self.membership.is_alone(self.identity.id) {
-            self.node.mut_store().forget(applied, 0);
-            return;
-        }
-        let mut needed = self.begun.map_or(applied, |begun| begun.0.min(applied));
-        if self.leads() {
-            let active = |id: &u64| {
-                let heard = self.heard.get(&MemberId(*id));
-                heard.is_some_and(|at| self.ticks - at <= limits::SILENT_TICKS_MAX)
-            };
-            for (id, progress) in self.node.raft.prs().iter().filter(|(id, _)| active(id)) {
-                // Messages may be lost: keep entries that a member has not confirmed, so that it needs no snapshot.
-                let has = match progress.state {
-                    ProgressState::Snapshot => progress.pending_snapshot,
-                    _ => progress.matched,
-                };
-                needed = if *id == self.identity.id.0 { needed } else { needed.min(has) };
-            }
-        }
-        let bytes_max = self.options.entry_cache_bytes_max;
-        let tail = self.node.mut_store();
-        tail.forget(needed, bytes_max);
-        tail.forget(applied, bytes_max.max(limits::ENTRIES_FOR_RECEIVER_BYTES_MAX));
     }
 
     /// Everything after the last returned entry, committed or not; for a group that has lost its majority for good.

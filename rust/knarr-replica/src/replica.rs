@@ -128,13 +128,26 @@ pub struct MemberStatus {
     pub lag: Option<u64>,
 }
 
+/// After a start, or a long time without a leader, a member may lack much. Until it has applied that, its reads and
+/// writes would wait, so clients are better off with another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CatchingUp {
+    Due,
+    Asked,
+    Done,
+}
+
 /// One member of a replicated store. `R` is a caller that waits for a result.
 pub struct Replica<R> {
     group: Group,
     machine: Arc<Machine>,
     options: Options,
     proposals: Proposals<R>,
-    reads: Reads<R>,
+    /// None: this member's own, to learn when it has caught up.
+    reads: Reads<Option<R>>,
+    catching_up: CatchingUp,
+    /// The last tick with a known leader.
+    led_at: u64,
     ticks: u64,
     /// When this member starts an election, after the leader has closed its connection.
     stands_at: Option<u64>,
@@ -174,6 +187,8 @@ impl<R> Replica<R> {
             options,
             proposals: Proposals::new(member, 0),
             reads: Reads::new(),
+            catching_up: CatchingUp::Due,
+            led_at: 0,
             ticks: 0,
             stands_at: None,
             levels: BTreeMap::new(),
@@ -239,7 +254,7 @@ impl<R> Replica<R> {
 
     /// A linearizable read: it completes once everything that any member had acknowledged before is applied here.
     pub fn read(&mut self, reply: R) {
-        self.reads.add(self.ticks, reply);
+        self.reads.add(self.ticks, Some(reply));
     }
 
     /// Processes a message of another member.
@@ -308,6 +323,11 @@ impl<R> Replica<R> {
         self.ticks += passed;
         self.group.tick();
         if self.group.leader().is_some() {
+            self.led_at = self.ticks;
+        } else if self.ticks - self.led_at > SILENT_TICKS_MAX && self.catching_up == CatchingUp::Done {
+            self.catching_up = CatchingUp::Due;
+        }
+        if self.group.leader().is_some() {
             self.stands_at = None;
         } else if self.stands_at.is_some_and(|at| at <= self.ticks) {
             self.group.campaign();
@@ -367,7 +387,13 @@ impl<R> Replica<R> {
     fn turn(&mut self, net: &mut dyn Net) -> Result<Output<R>, Fatal> {
         let mut output = Output { answers: Vec::new(), settled: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
+        // Applying so much takes about as long as a snapshot, which is compressed, takes to be written and read.
+        self.group.keep_for_absent(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
+            if self.catching_up == CatchingUp::Due && self.group.leader().is_some() && !self.group.leads() {
+                self.catching_up = CatchingUp::Asked;
+                self.reads.add(self.ticks, None);
+            }
             self.proposals.flush(&mut self.group);
             self.proposals.repeat(&mut self.group, self.ticks);
             self.reads.ask(&mut self.group, self.ticks);
@@ -403,8 +429,16 @@ impl<R> Replica<R> {
                 break;
             }
         }
-        let ready = self.reads.ready(self.group.applied(), self.ticks);
-        output.answers.extend(ready.into_iter().map(|(reply, answer)| (reply, answer.map(|()| Answer::Done))));
+        for (reply, answer) in self.reads.ready(self.group.applied(), self.ticks) {
+            match reply {
+                Some(reply) => output.answers.push((reply, answer.map(|()| Answer::Done))),
+                None if answer.is_ok() => self.catching_up = CatchingUp::Done,
+                None => self.catching_up = CatchingUp::Due,
+            }
+        }
+        if self.group.leads_on() {
+            self.catching_up = CatchingUp::Done;
+        }
         Ok(output)
     }
 
@@ -430,7 +464,7 @@ impl<R> Replica<R> {
             term: self.group.term(),
             leader,
             leads: self.group.leads_on() && !removed,
-            serves: leader.is_some(),
+            serves: leader.is_some() && self.catching_up == CatchingUp::Done,
             alone: !removed && self.group.leads_on() && self.membership().is_alone(member),
             level: self.machine.level(),
         }
