@@ -170,16 +170,16 @@ impl Feed {
 }
 
 impl Cluster for Inside {
-    /// Reads everything at one revision.
+    /// Each page is read in its newest state, because history may be compacted during a long load. `take` passes on
+    /// every change since the first page.
     fn load(&self, each: Each<'_>) {
         let store = self.machinery.store().clone();
-        let mut at = None;
+        let known = store.revision(KeySpace::Cluster);
         for (subject, kind) in &self.feed.kinds {
             let (mut from, to) = kind.range("");
             while !self.feed.stop.load(Ordering::Acquire) {
-                let read = store.range(KeySpace::Cluster, &from, &to, at, PAGE);
-                let Ok((page, revision)) = read else { break };
-                at = Some(revision);
+                let read = store.range(KeySpace::Cluster, &from, &to, None, PAGE);
+                let Ok((page, _)) = read else { break };
                 for (key, record) in &page.records {
                     if *subject != Subject::Pod || !self.feed.is_foreign(record) {
                         self.feed.tell(key, Some(&**record), each);
@@ -189,7 +189,7 @@ impl Cluster for Inside {
                 from = [&last[..], b"\0"].concat().into();
             }
         }
-        self.feed.known.store(at.map_or(0, |revision| revision.0), Ordering::Release);
+        self.feed.known.store(known.0, Ordering::Release);
     }
 
     fn take(&self, limit: Duration, each: Each<'_>) {
