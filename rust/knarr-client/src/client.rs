@@ -15,11 +15,11 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::config::{Config, Server};
 use crate::credentials::Credentials;
-use crate::dial::{Body, Dialer, Proxy};
+use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
 use crate::error::words;
 use crate::pool::{Lease, Place, Pool};
 use crate::tls::{Shown, configs};
@@ -87,7 +87,8 @@ impl Client {
         }
         let (multiplexed, plain) = configs(config, shown.clone())?;
         let proxy = Proxy::parse(&config.proxy)?;
-        let dialer = Dialer { multiplexed, plain, server_name: config.server_name.clone(), proxy };
+        let dials = Arc::new(Semaphore::new(DIALS_MAX));
+        let dialer = Dialer { multiplexed, plain, server_name: config.server_name.clone(), proxy, dials };
         let mut headers = HeaderMap::new();
         for (name, text) in config.headers.iter().chain([&("user-agent".to_owned(), config.user_agent.clone())]) {
             let wrong = |_| Error::Config(format!("{name}: {text:?} cannot be a header"));

@@ -14,6 +14,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
@@ -22,6 +23,9 @@ use crate::error::words;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Connections that are opened at the same time. If thousands of hollow nodes shook hands at once, each would get so
+/// little of the process's time that all missed their timeout, again and again.
+pub const DIALS_MAX: usize = 256;
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,6 +55,8 @@ pub struct Dialer {
     pub plain: Arc<ClientConfig>,
     pub server_name: String,
     pub proxy: Option<Proxy>,
+    /// Has [`DIALS_MAX`] permits, for all clones.
+    pub dials: Arc<Semaphore>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -146,6 +152,7 @@ impl Dialer {
 
     /// A stream to a server, and whether it uses HTTP/2.
     async fn wire(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(Wire, bool), Error> {
+        let _permit = self.dials.acquire().await; // the semaphore is never closed
         let dial = async {
             let tcp = self.tcp(server).await?;
             if !server.secure {

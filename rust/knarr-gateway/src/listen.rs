@@ -42,6 +42,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1.1 connection is closed after this time without a complete request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Connections that wait in the kernel: about a second of handshakes. Beyond them, a client's first packet is dropped
+/// and sent again after a second or more. Rust's default is 128.
+const BACKLOG: i32 = 1024;
+
 /// Connections so far.
 static TURNS: AtomicU32 = AtomicU32::new(0);
 
@@ -94,6 +98,7 @@ pub type Handler = Arc<dyn Fn(Arc<Peer>, Request<Incoming>) -> BoxFuture<Reply> 
 /// the address is in use.
 pub fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
+    socket2::SockRef::from(&listener).listen(BACKLOG)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
