@@ -4,7 +4,7 @@ use knarr_base::WallTime;
 use knarr_schema::error::quote;
 use knarr_schema::ownership::{self, ApplyError, Manager, Schema};
 use knarr_schema::patch::{self, PatchError, go_text};
-use knarr_value::{Map, Value};
+use knarr_value::{Map, Str, Value};
 
 use crate::machinery::Machinery;
 use crate::request::{FieldValidation, Request, Verb};
@@ -36,6 +36,19 @@ pub(crate) enum Patch {
 
 /// The patches of custom objects: a strategic one needs the merge keys of a type.
 const CUSTOM_TYPES: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
+
+/// What a patch of only the status reads or changes.
+const STATUS_PART: [&[&str]; 5] =
+    [&["kind"], &["apiVersion"], &["metadata", "uid"], &["metadata", "resourceVersion"], &["status"]];
+
+fn copy_status_part(from: &Value, to: &mut Value) {
+    for path in STATUS_PART {
+        match from.path(path) {
+            Some(value) => to.set_path(path, value.clone()),
+            None => drop(to.remove_path(path)),
+        }
+    }
+}
 
 /// Errors: 415 for another media type, 413, 422 for invalid options.
 pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, WriteOptions), Status> {
@@ -123,8 +136,15 @@ impl Patch {
         warnings: &mut Vec<String>,
     ) -> Result<Value, Status> {
         let compiled = &request.kind.compiled;
-        let (value, strict) =
-            self.difference(old, |doc, patch| patch::strategic(&compiled.types, compiled.type_id, doc, patch))?;
+        // Nodes and controllers send these all the time, and most of an object is its spec and managedFields.
+        let part = (compiled.custom.is_none() && self.changes_only_status()).then(|| {
+            let mut part = Value::default();
+            copy_status_part(old, &mut part);
+            part
+        });
+        let (value, strict) = self.difference(part.as_ref().unwrap_or(old), |doc, patch| {
+            patch::strategic(&compiled.types, compiled.type_id, doc, patch)
+        })?;
         // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
         let shown = || match self {
             Patch::Strategic { patch, .. } => go_text(patch),
@@ -142,8 +162,21 @@ impl Patch {
         })?;
         warnings.extend(strict_patch(strict, decoded.unknown, options.validation, shown)?);
         let mut value = decoded.value;
+        if part.is_some() {
+            copy_status_part(&std::mem::replace(&mut value, old.clone()), &mut value);
+        }
         compiled.default(&mut value);
         Ok(value)
+    }
+
+    /// Whether it can be applied to [`STATUS_PART`] alone.
+    fn changes_only_status(&self) -> bool {
+        let (Patch::Merge { patch, .. } | Patch::Strategic { patch, .. }) = self else { return false };
+        let is_precondition = |name: &Str| name == "uid" || name == "resourceVersion";
+        patch.as_map().into_iter().flatten().all(|(name, value)| match name.as_str() {
+            "metadata" => value.as_map().is_some_and(|metadata| metadata.keys().all(is_precondition)),
+            name => name == "status",
+        })
     }
 
     /// The patched document, and the patch's own strict errors.
