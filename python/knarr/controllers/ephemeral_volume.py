@@ -61,7 +61,7 @@ CONTROLLER = Controller(
     name="ephemeral-volume",
     account="ephemeral-volume-controller",
     watches=(
-        Watch(PODS, Pod, (Itself(fields=("spec.volumes",)),)),
+        Watch(PODS, Pod, (Itself(fields=(), containing=("spec.volumes", '"ephemeral"')),)),
         Watch(CLAIMS, Claim, (ItsController("Pod"),)),
     ),
     writes=(Writes(CLAIMS, ("create",)),),

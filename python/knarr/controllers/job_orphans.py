@@ -50,7 +50,7 @@ CONTROLLER = Controller(
     account="job-orphans-controller",
     watches=(
         Watch(JOBS, Job),
-        Watch(PODS, Tracked, (Itself(fields=("metadata.deletionTimestamp", "metadata.ownerReferences")),)),
+        Watch(PODS, Tracked, (Itself(containing=("metadata.finalizers", TRACKING)),)),
     ),
     writes=(Writes(PODS, ("patch",)),),
     reconcile=reconcile,

@@ -55,6 +55,18 @@ class Node(NamedTuple):
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
     region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
     zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+
+
+class ZoneMember(NamedTuple):
+    """A Node, for counting all of them."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
+    zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
     excluded: Annotated[str | None, "metadata.labels['node.kubernetes.io/exclude-disruption']"]
 
 
@@ -141,7 +153,7 @@ def _wait(views: Views, node: Node, now: datetime) -> float:
         return _MARGIN
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
-        states = ((_zone(one), _is_ready(one)) for one in views[Node].all() if one.excluded is None)
+        states = ((_zone(one), one.ready == "True") for one in views[ZoneMember].all() if one.excluded is None)
         zones.look(states, rates(views.settings), now)
     if zones.stopped:
         return float("inf")
@@ -149,7 +161,7 @@ def _wait(views: Views, node: Node, now: datetime) -> float:
     return 0.0 if told else zones.wait(_zone(node), now)
 
 
-def _zone(node: Node) -> str:
+def _zone(node: Node | ZoneMember) -> str:
     return f"{node.region or ''}/{node.zone or ''}"
 
 
@@ -267,6 +279,7 @@ CONTROLLER = Controller(
     account="node-controller",
     watches=(
         Watch(NODES, Node, (Itself(fields=("spec.taints", "spec.unschedulable", "status.conditions")),)),
+        Watch(NODES, ZoneMember),
         Watch(LEASES, Lease),
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),

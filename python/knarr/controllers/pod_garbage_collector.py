@@ -22,6 +22,8 @@ _QUARANTINE: Final = 40.0  # how many seconds a node must be gone
 _FINISHED_MAX: Final = 12_500
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
 _KEY: Final = "/all"
+_NODE, _DELETED, _PHASE = "spec.nodeName", "metadata.deletionTimestamp", "status.phase"
+_ENDED: Final = ("Succeeded", "Failed")
 
 
 class Node(NamedTuple):
@@ -55,20 +57,20 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if key != _KEY and views[Node].get("", key[1:]) is not None:
         return plan
     limit = int(views.settings.get("terminated_pod_gc_threshold", _FINISHED_MAX))
-    nodes = {node.name: node for node in views[Node].all()}
-    orphans: dict[str, list[Pod]] = {}
-    finished: list[Pod] = []
-    for pod in views[Pod].all():
-        if pod.node and pod.node not in nodes:
-            orphans.setdefault(pod.node, []).append(pod)
-        elif pod.deleted is not None and (not pod.node or nodes[pod.node].out_of_service):
-            plan.writes += _end(pod, None)
-        elif pod.phase in ("Succeeded", "Failed") and pod.deleted is None:
-            finished.append(pod)
-    for name in _deleted_nodes(views, plan, list(orphans), now):
-        for pod in orphans[name]:
+    # Only indexes are read, because there may be a million pods.
+    nodes, pods = views[Node], views[Pod]
+    gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
+    for name in _deleted_nodes(views, plan, sorted(gone), now):
+        for pod in pods.with_field(_NODE, name):
             plan.writes += _end(pod, _gone(now))
-    if limit > 0:
+    for pod in (pod for time in sorted(pods.field_values(_DELETED)) for pod in pods.with_field(_DELETED, time)):
+        node = nodes.get("", pod.node or "")
+        if not pod.node or (node is not None and node.out_of_service):
+            plan.writes += _end(pod, None)
+    phases = pods.field_values(_PHASE)
+    if 0 < limit < sum(phases.get(phase, 0) for phase in _ENDED):
+        ended = (pod for phase in _ENDED for pod in pods.with_field(_PHASE, phase))
+        finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
         finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.namespace, pod.name))
         plan.writes += [_delete(pod) for pod in finished[:-limit]]
     return plan
@@ -98,7 +100,7 @@ def _end(pod: Pod, reason: Object | None) -> list[Write]:
     """First set it to Failed, so that its owner counts it correctly, then delete it without a grace period, because no
     kubelet would end it."""
     writes = []
-    if pod.phase not in ("Succeeded", "Failed"):
+    if pod.phase not in _ENDED:
         status: Object = {"phase": "Failed"}
         if reason is not None:
             status["conditions"] = [reason]
@@ -126,7 +128,7 @@ def _delete(pod: Pod, group: int = 0) -> Write:
 CONTROLLER = Controller(
     name="pod-garbage-collector",
     account="pod-garbage-collector",
-    watches=(Watch(NODES, Node, (Itself(fields=()),)), Watch(PODS, Pod)),
+    watches=(Watch(NODES, Node, (Itself(fields=()),)), Watch(PODS, Pod, indexes=(_NODE, _DELETED, _PHASE))),
     writes=(Writes(PODS, ("delete",)), Writes(PODS, ("patch",), "status"), Writes(NODES, ("get",))),
     reconcile=reconcile,
     initial=(_KEY,),

@@ -108,12 +108,13 @@ impl View {
     }
 
     /// How changes are mapped to keys: itself, namespace, controller (argument: a kind), label (a label's name), field
-    /// (a path).
-    #[pyo3(signature = (word, fields, *, argument = ""))]
-    fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str) -> PyResult<usize> {
+    /// (a path), containing (a path, and `text`).
+    #[pyo3(signature = (word, fields, *, argument = "", text = ""))]
+    fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str, text: &str) -> PyResult<usize> {
         let mut view = self.feed.view();
         let mapping = match word {
             "itself" => Mapping::Itself,
+            "containing" => Mapping::Containing { slot: view.slots(&[argument]).map_err(raise)?[0], text: text.into() },
             "namespace" => Mapping::Namespace,
             "controller" => Mapping::Controller { kind: argument.into() },
             "label" => Mapping::Label { name: argument.into() },
@@ -315,6 +316,15 @@ impl Lens {
         let view = lock(&self.view);
         let found = view.with_field(field, &text).map_err(raise)?;
         self.rows(py, &view, found)
+    }
+
+    /// The strings in a field, a declared index, each with the number of its rows.
+    fn field_values<'py>(&self, py: Python<'py>, field: &str) -> PyResult<Bound<'py, PyDict>> {
+        let (view, values) = (lock(&self.view), PyDict::new(py));
+        for (text, count) in view.field_values(field).map_err(raise)?.filter(|(text, _)| text.starts_with(b"\"")) {
+            values.set_item(&*text_of(text), count)?;
+        }
+        Ok(values)
     }
 
     /// The rows that match a LabelSelector; None matches nothing. namespace None: all namespaces.

@@ -46,13 +46,12 @@ impl std::fmt::Display for Uid {
         match self {
             Self::Other(text) => f.write_str(text),
             Self::Uuid(bytes) => {
-                for (i, byte) in bytes.iter().enumerate() {
-                    if matches!(i, 4 | 6 | 8 | 10) {
-                        f.write_str("-")?;
-                    }
-                    write!(f, "{byte:02x}")?;
+                let mut text = [b'-'; 36];
+                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+                for (at, digit) in (0..36).filter(|at| !matches!(at, 8 | 13 | 18 | 23)).zip(digits) {
+                    text[at] = b"0123456789abcdef"[usize::from(digit)];
                 }
-                Ok(())
+                f.write_str(std::str::from_utf8(&text).map_err(|_| std::fmt::Error)?)
             }
         }
     }

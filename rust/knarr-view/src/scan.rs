@@ -49,12 +49,15 @@ impl<'t> Cursor<'t> {
         self.take(b'"', "a string was expected")?;
         let start = self.at;
         loop {
-            match self.text.get(self.at) {
-                Some(b'"') => break,
-                Some(b'\\') => self.at += 2,
-                Some(_) => self.at += 1,
-                None => return self.fail("a string does not end"),
+            let Some(plain) = self.text.get(self.at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
+                self.at = self.at.max(self.text.len());
+                return self.fail("a string does not end");
+            };
+            self.at += plain;
+            if self.text[self.at] == b'"' {
+                break;
             }
+            self.at += 2;
         }
         self.at += 1;
         Ok(&self.text[start..self.at - 1])

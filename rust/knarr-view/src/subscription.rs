@@ -14,6 +14,8 @@ pub struct SubscriptionId(pub usize);
 pub enum Mapping {
     /// The object's own key.
     Itself,
+    /// The same, only while the JSON of a field contains a text.
+    Containing { slot: usize, text: Box<str> },
     /// The key of its controller, if that is of this kind.
     Controller { kind: Box<str> },
     /// The key of its namespace: `/namespace`.
@@ -41,6 +43,7 @@ impl std::fmt::Debug for Mapping {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Itself => f.write_str("Itself"),
+            Self::Containing { slot, text } => write!(f, "Containing({slot}, {text})"),
             Self::Controller { kind } => write!(f, "Controller({kind})"),
             Self::Namespace => f.write_str("Namespace"),
             Self::Field { slot } => write!(f, "Field({slot})"),

@@ -159,11 +159,19 @@ impl View {
 
     /// Records whose field (declared as indexed) has this JSON text. Errors: not indexed.
     pub fn with_field(&self, path: &str, json: &[u8]) -> Result<impl Iterator<Item = &Record> + use<'_>, Error> {
-        let slot = self.projection.slot(path);
-        let Some((_, index)) = self.by_field.iter().find(|(known, _)| Some(*known) == slot) else {
-            return Err(Error::NotIndexed { field: path.to_owned() });
-        };
+        let index = self.field_index(path)?;
         Ok(self.of(self.pool.find(json).and_then(|atom| index.get(&atom))))
+    }
+
+    /// The JSON texts in an indexed field, in any order, each with the number of its records. Errors: not indexed.
+    pub fn field_values(&self, path: &str) -> Result<impl Iterator<Item = (&[u8], usize)> + use<'_>, Error> {
+        Ok(self.field_index(path)?.iter().map(|(atom, ids)| (self.pool.text(*atom), ids.len())))
+    }
+
+    fn field_index(&self, path: &str) -> Result<&Map<Atom, Ids>, Error> {
+        let slot = self.projection.slot(path);
+        let found = self.by_field.iter().find(|(known, _)| Some(*known) == slot);
+        found.map(|(_, index)| index).ok_or_else(|| Error::NotIndexed { field: path.to_owned() })
     }
 
     /// Records that match a selector; namespace None: all namespaces. Uses the smallest suitable index.

@@ -8,7 +8,10 @@ import knarr.controllers
 import pytest
 from knarr.controllers import NAMES, load
 from knarr.controllers.runtime.declare import union
+from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.rbac import roles, rules, table
+
+from .support import World
 
 
 def test_every_module_is_listed_and_every_name_is_a_module() -> None:
@@ -71,3 +74,18 @@ def test_one_view_serves_all_who_read_a_kind() -> None:
     pods = next(kept[resource] for resource in kept if resource.plural == "pods")
     assert "spec.nodeName" in pods[1] and pods[2], "indexed by node and labels"
     assert len(pods[0]) == len(set(pods[0]))
+
+
+def test_only_the_pods_that_need_it_are_reconciled_one_by_one() -> None:
+    """After each change of leader, all existing objects count as changed."""
+    world = World(*load())
+    ephemeral, tracked = {"volumes": [{"name": "v", "ephemeral": {}}]}, ["batch.kubernetes.io/job-tracking"]
+    for name, finalizers, spec in (("plain", [], {}), ("ephemeral", [], ephemeral), ("tracked", tracked, {})):
+        world.put(PODS, {"metadata": {"namespace": "n", "name": name, "finalizers": finalizers}, "spec": spec})
+    woken = {
+        (controller.name, key)
+        for controller, resource, subscription, _ in world.subscriptions
+        for key in world.sources[resource].take(subscription)
+        if key.startswith("n/")
+    }
+    assert woken == {("ephemeral-volume", "n/ephemeral"), ("job-orphans", "n/tracked")}

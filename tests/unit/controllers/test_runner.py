@@ -127,3 +127,22 @@ async def test_equal_events_are_sent_as_one_and_an_object_that_spams_is_silenced
     assert (counted[1], counted[3]["count"]) == ("PATCH", 3)
     assert (await client.sent.get())[0][3]["count"] == 1, "the one that was counted has expired"
     sending.cancel()
+
+
+async def test_a_long_queue_of_keys_without_writes_lets_other_tasks_run() -> None:
+    done = []
+
+    def reconcile(_views: Views, key: str, _now: datetime) -> Plan:
+        time.sleep(0.001)
+        done.append(key)
+        return Plan()
+
+    runner = runner_of(Client(), reconcile)
+    for number in range(1000):
+        runner.queue.add(f"n/{number}")
+    running = asyncio.create_task(runner.run())
+    while not done:  # noqa: ASYNC110 - each turn of the loop counts
+        await asyncio.sleep(0)
+    assert len(done) < 100
+    running.cancel()
+    await asyncio.gather(running, return_exceptions=True)

@@ -38,6 +38,7 @@ _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old o
 _REST_TIMES: Final = 15
 _REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
 _LEASE_POLL: Final = 0.1  # seconds
+_TURN: Final = 0.005  # seconds after which a worker lets the other tasks run
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
 _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
 
@@ -140,7 +141,12 @@ class Runner:
     async def _work(self) -> None:
         worker = asyncio.current_task()
         assert worker is not None
+        turn_began = time.monotonic()
         while not worker.cancelling():  # a reconcile may swallow the cancellation
+            # A key without writes awaits nothing, and a long queue of them would stop all other controllers.
+            if len(self.queue) and time.monotonic() - turn_began > _TURN:
+                await asyncio.sleep(0)
+                turn_began = time.monotonic()
             key = await self.queue.take()
             try:
                 if not self._must_wait(key):

@@ -8,7 +8,7 @@ Keys are `namespace/name`, or `/name` for cluster-scoped objects. The core evalu
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 
@@ -22,7 +22,9 @@ class Wakes:
 
 @dataclass(frozen=True, slots=True)
 class Itself(Wakes):
-    """The object's own key."""
+    """The object's own key. containing: a path and a text; only while the JSON at that path contains the text."""
+
+    containing: tuple[str, str] | None = field(default=None, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,7 +100,12 @@ impl View {
     fn keys(&self, record: &Record, mapping: &Mapping) -> Vec<String> {
         let namespace = || self.namespace(record);
         match mapping {
-            Mapping::Itself => vec![format!("{}/{}", namespace(), record.name)],
+            Mapping::Containing { slot, text }
+                if memchr::memmem::find(self.pool.text(record.slots[*slot]), text.as_bytes()).is_none() =>
+            {
+                Vec::new()
+            }
+            Mapping::Itself | Mapping::Containing { .. } => vec![format!("{}/{}", namespace(), record.name)],
             Mapping::Namespace => vec![format!("/{}", namespace())],
             Mapping::Controller { kind } => self
                 .owners(record)
