@@ -26,6 +26,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connections that are opened at the same time. If thousands of hollow nodes shook hands at once, each would get so
 /// little of the process's time that all missed their timeout, again and again.
 pub const DIALS_MAX: usize = 256;
+/// Waiting for a server that sends nothing needs no CPU time, and must not delay the dials to other servers.
+const PERMIT_WHILE_SILENT: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
@@ -152,9 +154,16 @@ impl Dialer {
 
     /// A stream to a server, and whether it uses HTTP/2.
     async fn wire(&self, server: &Server, tls: &Arc<ClientConfig>) -> Result<(Wire, bool), Error> {
-        let _permit = self.dials.acquire().await; // the semaphore is never closed
+        let mut permit = self.dials.acquire().await.ok(); // the semaphore is never closed
         let dial = async {
-            let tcp = self.tcp(server).await?;
+            let mut connecting = std::pin::pin!(self.tcp(server));
+            let tcp = match tokio::time::timeout(PERMIT_WHILE_SILENT, &mut connecting).await {
+                Ok(connected) => connected?,
+                Err(_) => {
+                    permit.take();
+                    connecting.await?
+                }
+            };
             if !server.secure {
                 return Ok((Box::new(tcp) as Wire, false));
             }

@@ -434,7 +434,7 @@ impl Gateway {
         }
     }
 
-    /// A server without a leader is not ready. It is alive while it can read its own copy of the store.
+    /// Ready if the store serves. It is alive while it can read its own copy of the store.
     fn store_is_healthy(&self, live: bool) -> bool {
         let store = self.machinery.store();
         if live { store.get(KeySpace::Cluster, b"/health", None).is_ok() } else { store.standing().serves }

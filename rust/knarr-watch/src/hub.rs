@@ -411,6 +411,9 @@ impl Resource {
         let mut state = self.state.lock();
         // Otherwise it has dropped something meanwhile, and there would be a gap.
         if state.ring.floor() == floor {
+            // A position may now stand for another change than before it was evicted.
+            state.occurrences = Occurrences::default();
+            state.classes.iter_mut().for_each(|class| class.matched = None);
             state.ring.recall(older, from);
             shared.evict(&mut state.ring);
         }

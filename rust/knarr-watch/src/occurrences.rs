@@ -34,8 +34,11 @@ impl Occurrences {
     /// The positions from `start` on, in order, of the changes in which a field has this value, and rarely of others.
     /// prefix: the length of the resource's part of a key.
     pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
+        if start == ring.end() {
+            return Vec::new();
+        }
         let known = self.by_field.entry(Str::from(field)).or_default();
-        if start > known.covered.end {
+        if known.covered.end < ring.first() {
             *known = Positions { covered: start..start, by_hash: BTreeSet::new() };
         }
         for (position, entry) in ring.range(start..known.covered.start).chain(ring.range(known.covered.end..ring.end()))

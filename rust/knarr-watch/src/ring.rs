@@ -69,11 +69,9 @@ impl Ring {
         self.floor
     }
 
-    /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order. Each
-    /// gets the position that it had before it was evicted.
+    /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order.
     pub fn recall(&mut self, older: Vec<Entry>, floor: Revision) {
-        let remaining = self.entries.iter().take_while(|entry| entry.revision == self.floor).count();
-        for entry in older.into_iter().rev().skip(remaining) {
+        for entry in older.into_iter().rev() {
             self.bytes += entry.weight();
             self.entries.push_front(Arc::new(entry));
             self.first -= 1;
