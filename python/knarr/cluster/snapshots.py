@@ -123,7 +123,7 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
         "settings": config.shared(),
     }
     with failing_as("cannot save a snapshot"):
-        if found["standing"]["serves"]:
+        if found["standing"]["serves"] or found["standing"].get("leader") is not None:
             call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
         else:
             about[NO_LEADER] = True

@@ -214,7 +214,9 @@ def test_only_a_master_that_has_caught_up_makes_backups(
     monkeypatch.setattr(snapshots, "call", call)
     good = backups.make(config)
     assert methods == ["GET", "POST"]
-    standing["serves"] = False
+    standing |= {"serves": False, "leader": 2}  # it is catching up
+    assert "noLeader" not in snapshots.save(config, tmp_path / "later") and methods[2:] == ["GET", "POST"]
+    standing["leader"] = None
     with pytest.raises(Refusal, match="has no leader"):
         backups.make(config)
     assert list(config.paths.backups.iterdir()) == [Path(good.path)]

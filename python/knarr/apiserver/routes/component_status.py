@@ -52,7 +52,7 @@ def _statuses(server: ApiServer) -> dict[str, Object]:
     checks = (
         ("controller-manager", has_controllers, "no controllers are connected to this master"),
         ("scheduler", server.scheduler is not None, "the scheduler has not started"),
-        ("etcd-0", server.store.standing()["serves"], "the store has no leader"),
+        ("etcd-0", server.store.standing()["serves"], "the store has no leader, or is catching up"),
     )
     return {
         name: {
