@@ -39,3 +39,5 @@ def as_role(name: str, start: Callable[[], None]) -> None:
         if cause.errno in HINTS:  # others, such as a refused connection, may be gone after a retry
             notify.refused(refused_by_machine(cause))
         raise
+    finally:
+        gc.freeze()  # at its exit, Python would search all objects for cycles, several times
