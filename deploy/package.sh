@@ -1,20 +1,23 @@
 #!/bin/sh
 # Builds the packages: an sdist, a manylinux wheel and a .deb for each architecture, and a standalone install.sh.
-# usage: sh deploy/package.sh [--arch amd64|arm64]... [--wheel FILE] [--out DIR]
+# usage: sh deploy/package.sh [--arch amd64|arm64]... [--optimize] [--wheel FILE] [--out DIR]
 #   --arch A      build only for this architecture (default: both)
+#   --optimize    optimise at link time and, for this machine's architecture, by a profile; takes twice as long
 #   --wheel FILE  compile nothing; build the .deb from this wheel
 #   --out DIR     where to write the packages (default: dist)
 set -eu
 caller=$PWD
 cd "$(dirname "$0")/.."
 . deploy/lib.sh
+. deploy/packaging/pgo.sh
 
 absolute() { (cd "$caller" && realpath -m -- "$1"); }
 
-targets='' wheel='' out=$PWD/dist
+targets='' wheel='' cargo_profile=release out=$PWD/dist
 while [ $# -gt 0 ]; do
     case $1 in
     -h | --help) show_help deploy/package.sh ;;
+    --optimize) cargo_profile=optimized && shift && continue ;;
     --arch | --wheel | --out) [ -n "${2:-}" ] || usage_error deploy/package.sh "$1 needs a value" ;;
     *) usage_error deploy/package.sh "unknown argument: $1" ;;
     esac
@@ -28,6 +31,7 @@ while [ $# -gt 0 ]; do
     shift 2
 done
 [ -z "$wheel" ] || [ -z "$targets" ] || usage_error deploy/package.sh "--wheel and --arch cannot be combined"
+[ -z "$wheel" ] || [ $cargo_profile = release ] || usage_error deploy/package.sh "--wheel and --optimize cannot be combined"
 [ -z "$wheel" ] || [ -f "$wheel" ] || fail "$wheel does not exist"
 
 # need_target TARGET: Rust's standard library for it
@@ -55,8 +59,14 @@ else
     trap 'rm -rf "$staging"' EXIT
     maturin sdist --out "$out"
     for target in $targets; do
+        flags=${RUSTFLAGS:-}
+        if [ $cargo_profile = optimized ] && [ "$target" = "$(rustc --print host-tuple)" ]; then
+            need_profdata
+            record_profile "$target"
+            flags="$flags -Cprofile-use=$profile"
+        fi
         say "building the wheel for $target"
-        maturin build --release --locked --zig --compatibility manylinux_2_28 --target "$target" --out "$staging"
+        RUSTFLAGS=$flags maturin build --profile $cargo_profile --locked --zig --compatibility manylinux_2_28 --target "$target" --out "$staging"
         python deploy/packaging/deb.py "$staging"/*.whl "$out"
         mv "$staging"/*.whl "$out"
     done
