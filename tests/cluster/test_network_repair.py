@@ -19,9 +19,11 @@ from knarr.network.attachments import attachment_of
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
 from knarr.network.elements import Desired, Elements, elements_of
 from knarr.network.host_ports import HostPorts
+from knarr.network.link_monitor import LinkMonitor
 from knarr.network.masquerade import MasqueradeTable
 from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, probe
 from knarr.network.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 PODS, DNS = "10.244.0.0/16", "10.96.0.10"
@@ -109,6 +111,17 @@ def test_a_check_is_repeated_only_after_a_failure_or_a_change(nft: Nft) -> None:
     for change, calls in (("", 2), ("nft add table ip other", 2), ("nft add table ip filter", 3), ("", 3)):
         shell(change)
         nft.check_if_changed("ip filter", check)
+        assert check.call_count == calls
+
+
+def test_a_check_of_links_is_repeated_only_after_a_failure_or_a_change() -> None:
+    monitor, check = LinkMonitor(LINK_GROUP | ADDRESS_GROUP), Mock(side_effect=[OSError("busy"), *[None] * 4])
+    with pytest.raises(OSError, match="busy"):
+        monitor.check_if_changed(check, "a")
+    link, address = "ip link add other type bridge", "ip address add 198.51.100.1/24 dev other"
+    for change, desired, calls in (("", "a", 2), ("", "a", 2), (link, "a", 3), (address, "a", 4), ("", "b", 5)):
+        shell(change)
+        monitor.check_if_changed(check, desired)
         assert check.call_count == calls
 
 

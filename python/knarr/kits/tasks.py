@@ -66,6 +66,9 @@ class Latch:
     def set(self) -> None:
         self._event.set()
 
+    def clear(self) -> None:
+        self._event.clear()
+
     async def wait(self, timeout_seconds: float | None = None) -> bool:
         """Returns True if it was set, False after the timeout. Clears it."""
         event, late = self._event, False

@@ -21,8 +21,10 @@ from pathlib import Path
 from knarr import _core
 from knarr.network.conntrack import stale
 from knarr.network.elements import Difference, Elements
+from knarr.network.link_monitor import LinkMonitor
 from knarr.network.links import LINK, ip, ip_json, links
 from knarr.network.nft import Nft, Table, forget_flows
+from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Key, Service
 
 PORT = 53
@@ -70,12 +72,13 @@ class ClusterDns:
         self._table: DnsTable | None = None
         self._port = 0
         self._alias: str | None = None
+        self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP)
 
     def configure(self, pod_cidrs: Iterable[str] = ()) -> None:
         """Read the upstream servers again, and set up whatever is missing. Raises OSError, NftError."""
         upstreams = [(each, PORT) for each in nameservers(self._resolv_conf) if each != self._address]
         self._server.set_upstreams(upstreams, self._stub_domains)
-        self._configure_link()
+        self._links.check_if_changed(self._configure_link)
         self._port = self._port or self._listen()
         ranges = [ip_network(each, strict=False) for each in pod_cidrs]
         others = [str(each.network_address) for each in ranges if each.version == 4]

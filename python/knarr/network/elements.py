@@ -173,7 +173,8 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering, zone
     for port in service.ports:
         candidates = backends.endpoints(port, 4)
         internal = numbered(numbering, f"{port_key(port)} internal", usable(candidates, service.internal_local, zone))
-        external = numbered(numbering, f"{port_key(port)} external", usable(candidates, False, zone))
+        exposed = usable(candidates, False, zone) if outside or port.node_port else []
+        external = numbered(numbering, f"{port_key(port)} external", exposed)
         here = None
         if service.external_local:
             here = numbered(numbering, f"{port_key(port)} here", usable(candidates, local=True))

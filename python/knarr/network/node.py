@@ -15,10 +15,12 @@ from knarr.network import bridge, dns, firewall, kernel, nft, pod_ranges
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.enforcer import Enforcer, NetworkError
 from knarr.network.host_ports import HostPorts
+from knarr.network.link_monitor import LinkMonitor
 from knarr.network.masquerade import MasqueradeTable
 from knarr.network.proxy import Proxy
 from knarr.network.reach import PodRoutes
 from knarr.network.reconcile import reconcile
+from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP
 from knarr.network.services import Object
 from knarr.network.values import Warn
 from knarr.network.watches import NAMESPACES, Record, Watch
@@ -73,6 +75,7 @@ class NodeNetwork:
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
+        self._links = LinkMonitor(LINK_GROUP | ADDRESS_GROUP | ROUTE_GROUP)
         self.cluster_cidr = config.cluster_cidr
         self._firewall_due, self._masquerading_due = Latch(), Latch()
         self._firewall_cidr = config.cluster_cidr
@@ -143,7 +146,8 @@ class NodeNetwork:
     async def _repair_bridge(self) -> None:
         # Pods from a range that the node had earlier must not bring that range back.
         current = [each for each in self._local.attachments() if str(each.gateway.network) in self._pod_cidrs()]
-        await asyncio.to_thread(bridge.repair, self._config.bridge, current)
+        repair = partial(bridge.repair, self._config.bridge, current)
+        await asyncio.to_thread(self._links.check_if_changed, repair, current)
 
     async def _repair_host_ports(self) -> None:
         await asyncio.to_thread(self._host_ports.repair, self._local.attachments())

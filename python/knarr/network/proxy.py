@@ -29,6 +29,8 @@ log = logging.getLogger("knarr.network")
 SERVICES = Resource("", "v1", "services", "Service")
 SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
 ZONE_LABEL = "topology.kubernetes.io/zone"
+BUSY_GATHER_SECONDS = 0.06
+"""Most of a round's cost is the same for one change as for several."""
 ELEMENTS_MAX = 1_000_000
 """Of one Service. Addresses, ports and endpoints multiply, so two small objects could use up every node's memory."""
 
@@ -218,7 +220,7 @@ class Proxy:
                 tasks.create_task(informer.run())
             await self.services.informer.synced.wait()
             await self.slices.informer.synced.wait()
-            await reconcile(lambda: self._timed_step(health), HINT, self.changed)
+            await reconcile(lambda: self._timed_step(health), HINT, self.changed, BUSY_GATHER_SECONDS)
 
     async def _timed_step(self, health: HealthPorts) -> None:
         with self._timer.sync():
@@ -235,4 +237,4 @@ class Proxy:
         touched = await self.table.follow(desired)
         await health.apply(local_endpoints(self.state.checked.values(), self.state.backends))
         if touched:
-            log.info("services applied: %d elements changed", touched)
+            log.debug("services applied: %d elements changed", touched)

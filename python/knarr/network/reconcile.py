@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Awaitable, Callable
 
 from knarr.kits.tasks import Backoff, Latch, describe_error, report_failure, report_healthy
@@ -14,14 +15,22 @@ log = logging.getLogger("knarr.network")
 CHECK_SECONDS = 5.0
 """Interval of the checks for changes by other programs."""
 GATHER_SECONDS = 0.01
+BUSY_SECONDS = 0.1
+"""If a change follows a round so soon, more are likely to come."""
 RETRY_SECONDS_FIRST = 0.25
 FAILURES_TOLERATED = 2
 """A round can collide with a firewall reload or with a pod that is being removed. That is no reason to be NotReady."""
 REASON_CHARACTERS_MAX = 300
 
 
-async def reconcile(step: Callable[[], Awaitable[object]], hint: str, changed: Latch | None = None) -> None:
-    """Run `step` now, after each change and periodically, until cancelled.
+async def reconcile(
+    step: Callable[[], Awaitable[object]],
+    hint: str,
+    changed: Latch | None = None,
+    busy_gather_seconds: float = GATHER_SECONDS,
+) -> None:
+    """Run `step` now, after each change and periodically, until cancelled. busy_gather_seconds: how long a change waits
+    for others, while they keep coming.
 
     While it keeps raising OSError or NftError, the supervised task is reported as failing, with the hint.
     """
@@ -41,5 +50,7 @@ async def reconcile(step: Callable[[], Awaitable[object]], hint: str, changed: L
         failures = 0
         backoff.reset()
         report_healthy()
+        ended = time.monotonic()
         if await changed.wait(CHECK_SECONDS):
-            await asyncio.sleep(GATHER_SECONDS)
+            await asyncio.sleep(busy_gather_seconds if time.monotonic() - ended < BUSY_SECONDS else GATHER_SECONDS)
+            changed.clear()  # the next round includes these changes
