@@ -2,18 +2,16 @@
 
 The other nodes, their pods and the Services are only objects in the API: for each Node, five pods and half a Service of
 ten endpoints. kube-proxy has a network namespace of its own and the same API server. CPU time includes the programs
-that each side starts. `python -m bench.crowd NODES` measures another size, without recording it.
+that each side starts.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-import pkgutil
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -26,14 +24,13 @@ from knarr import Client
 from knarr.kits import netns
 from knarr.network import netlink, nft_monitor
 
-from bench import report
 from bench.isolation import isolated
 from bench.processes import TICKS, resident_bytes
 from bench.programs import program
-from bench.results import KNARR, KUBERNETES, Figure, Origin, Section, Unavailable
+from bench.results import KNARR, KUBERNETES, Figure, Unavailable
 from bench.sides import NODE, Knarr
 
-NODES_VARIABLE, NODES = "KNARR_BENCH_NODES", 10_000
+NODES = 10_000
 PODS_CIDR = "100.64.0.0/10"
 FLAGS = ("--cluster-cidr", PODS_CIDR, "--node-cidr-mask-size", "26", "--node-monitor-grace-period", "86400")
 FIRST_NODE, FIRST_POD, FIRST_MARKER = (IPv4Address(text) for text in ("10.210.0.1", "100.65.0.1", "198.18.0.1"))
@@ -48,11 +45,20 @@ def measure(directory: Path) -> list[Figure]:
     return isolated(measure_here, directory)
 
 
-def measure_here(directory: Path) -> list[Figure]:
+def measure_large(directory: Path) -> list[Figure]:
+    program("kube-proxy")
+    return isolated(measure_large_here, directory)
+
+
+def measure_large_here(directory: Path) -> list[Figure]:
+    return measure_here(directory, 3 * NODES)
+
+
+def measure_here(directory: Path, nodes: int = NODES) -> list[Figure]:
     with Knarr(directory / "knarr", FLAGS).running(node=True) as side, ExitStack() as stack:
         pids = {KNARR: side.node()[0], KUBERNETES: stack.enter_context(kube_proxy(side.kubeconfig, directory))}
         arrivals = {name: stack.enter_context(Arrivals(pid)) for name, pid in pids.items()}
-        return asyncio.run(run(side.kubeconfig, int(os.environ.get(NODES_VARIABLE, NODES)), pids, arrivals))
+        return asyncio.run(run(side.kubeconfig, nodes, pids, arrivals))
 
 
 @contextmanager
@@ -239,11 +245,3 @@ async def run(kubeconfig: Path, nodes: int, pids: Mapping[str, int], arrivals: M
         figures.append(await phase(label, agent, lambda number: crowd.add_pod(pods + number), RATE))
     memory = {name: resident_bytes([pid], "Rss") / (1 << 20) for name, pid in pids.items()}
     return [*figures, Figure("memory at the end", "MiB", memory)]
-
-
-if __name__ == "__main__":
-    os.environ[NODES_VARIABLE] = str(int(sys.argv[1]))
-    origin = Origin.now(f"python -m bench.crowd {sys.argv[1]}")
-    # By its full name, because another process imports it.
-    with tempfile.TemporaryDirectory(prefix="knarr-bench-", ignore_cleanup_errors=True) as temporary:
-        print(report.section(Section(origin, pkgutil.resolve_name("bench.crowd:measure")(Path(temporary)))))

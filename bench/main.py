@@ -19,6 +19,7 @@ PARTS = {
     "rates": "bench.rates:measure",
     "node": "bench.node:measure",
     "release": "bench.release:measure",
+    "start": "bench.start:measure",
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",
     "audit": "bench.audit:measure",
@@ -40,6 +41,8 @@ PARTS = {
     "logs-idle": "bench.logs.idle:measure",
     "network": "bench.network:measure",
     "crowd": "bench.crowd:measure",
+    "crowd-large": "bench.crowd:measure_large",
+    "restart": "bench.scale.restart:measure",
     "images": "bench.images:measure",
     "install": "bench.install:measure",
 }

@@ -86,7 +86,7 @@ class Group:
             except (OSError, ValueError):
                 continue
             for host, found in zip(self.masters, told, strict=True):
-                others = [each for each in found["members"] if each["voter"] and each["heard"] and each["lag"] == 0]
+                others = [each for each in found["members"] if each["voter"] and each["heard"] and not each["lag"]]
                 if found["standing"]["leads"] and len(others) == len(self.masters):
                     return host
         raise TimeoutError("the masters do not find each other")

@@ -20,16 +20,21 @@ from bench.sides import Knarr
 ROUNDS = 3
 
 
-def release() -> Path:
+def release(commit: str = RELEASE) -> Path:
     """Its `knarr`, which is built the first time."""
-    command: list[str | Path] = ["sh", ROOT / "tests" / "release.sh", RELEASE]
+    command: list[str | Path] = ["sh", ROOT / "tests" / "release.sh", commit]
     return Path(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+
+
+def compile_python(commit: str) -> None:
+    """Of this checkout and of a release."""
+    for checkout in (ROOT, release(commit).parents[2]):
+        compileall.compile_dir(checkout / "python" / "knarr", quiet=1)
 
 
 def measure(directory: Path) -> list[Figure]:
     program("kubectl")
-    for checkout in (ROOT, release().parents[2]):
-        compileall.compile_dir(checkout / "python" / "knarr", quiet=1)
+    compile_python(RELEASE)
     return isolated(measure_here, directory)
 
 

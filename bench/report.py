@@ -5,10 +5,22 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from bench.results import KNARR, KOPF, KUBECTL, KUBERNETES, RELEASE, VICTORIALOGS, Figure, Origin, Section, merged
+from bench.results import (
+    FIRST_RELEASE,
+    KNARR,
+    KOPF,
+    KUBECTL,
+    KUBERNETES,
+    RELEASE,
+    VICTORIALOGS,
+    Figure,
+    Origin,
+    Section,
+    merged,
+)
 
 MISSING = "-"
-PEERS = (RELEASE, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
+PEERS = (FIRST_RELEASE, RELEASE, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
 
 
 def number(value: float | None) -> str:
@@ -23,7 +35,7 @@ def ratio(figure: Figure, name: str = KUBERNETES) -> str:
     peer, knarr = figure.values.get(name), figure.values.get(KNARR)
     if not peer or not knarr:
         return MISSING
-    if name == RELEASE:
+    if name in (FIRST_RELEASE, RELEASE):
         return f"{knarr / peer:.2f}"
     return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 FILE = Path(__file__).with_name("results.json")
 KNARR, KUBECTL, KUBERNETES, VICTORIALOGS, KOPF = "knarr", "kubectl", "Kubernetes", "VictoriaLogs", "kopf"
-RELEASE = "5ec7ced"  # the last one
+FIRST_RELEASE, RELEASE = "7eed594", "5ec7ced"  # RELEASE is the last one
 
 
 class Unavailable(Exception):
