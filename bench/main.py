@@ -20,6 +20,7 @@ PARTS = {
     "node": "bench.node:measure",
     "release": "bench.release:measure",
     "start": "bench.start:measure",
+    "wheel": "bench.wheel:measure",
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",
     "audit": "bench.audit:measure",
