@@ -40,6 +40,13 @@ need_target() {
         fail "Rust's standard library for $1 is missing" "run \`rustup target add $1\`, or select the other architecture with --arch"
 }
 
+# build_wheel TARGET DIRECTORY [OPTION ...]
+build_wheel() {
+    triple=$1 into=$2
+    shift 2
+    maturin build --profile "$cargo_profile" --locked --zig --compatibility manylinux_2_28 --target "$triple" --out "$into" "$@"
+}
+
 # standalone SCRIPT: prints it with the files that it sources in place
 standalone() { awk '/^\. deploy\// { while ((getline line <$2) > 0) print line; next } { print }' "$1"; }
 
@@ -59,14 +66,15 @@ else
     trap 'rm -rf "$staging"' EXIT
     maturin sdist --out "$out"
     for target in $targets; do
-        flags=${RUSTFLAGS:-}
+        flags=${RUSTFLAGS:-} profile=''
         if [ $cargo_profile = optimized ] && [ "$target" = "$(rustc --print host-tuple)" ]; then
             need_profdata
             record_profile "$target"
             flags="$flags -Cprofile-use=$profile"
         fi
         say "building the wheel for $target"
-        RUSTFLAGS=$flags maturin build --profile $cargo_profile --locked --zig --compatibility manylinux_2_28 --target "$target" --out "$staging"
+        (export RUSTFLAGS="$flags" && build_wheel "$target" "$staging")
+        [ -z "$profile" ] || check_profile "$target"
         python deploy/packaging/deb.py "$staging"/*.whl "$out"
         mv "$staging"/*.whl "$out"
     done

@@ -16,7 +16,7 @@ jobs:
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v5
-      - run: sh deploy/package.sh --optimize
+      - run: sh deploy/package.sh
       - uses: actions/upload-artifact@v6
         with:
           name: packages

@@ -14,12 +14,23 @@ record_profile() {
     profile=$work/knarr.profdata
     rm -rf "$work"
     say "building a core that records a profile"
-    RUSTFLAGS="${RUSTFLAGS:-} -Cprofile-generate=$work/counts" \
-        maturin build --profile optimized --locked --compatibility linux --target "$1" --out "$work"
+    # A profile names functions by symbols whose hashes depend on the options of the build, so these are the wheel's.
+    # Only the linker differs, because zig cannot link the code that writes the counts.
+    (
+        export CARGO_TARGET_DIR="$work/target" RUSTFLAGS="${RUSTFLAGS:-} -Cprofile-generate=$work/counts -Clinker=cc"
+        build_wheel "$1" "$work" --auditwheel skip
+    )
     python -m venv "$work/venv"
     "$work/venv/bin/pip" install --disable-pip-version-check -q "$work"/*.whl
     say "recording the profile"
     sh deploy/packaging/training/run.sh "$work/venv/bin/knarr" "$work/data"
     # --sparse: a function that never ran has no profile. Otherwise it would be optimised for size.
     "$LLVM_PROFDATA" merge --sparse --output "$profile" "$work"/counts/*.profraw
+}
+
+# check_profile TARGET: the compiler silently ignores a profile whose symbols are not those of the build
+check_profile() {
+    "$LLVM_PROFDATA" show --all-functions "$profile" | grep -o '_ZN11knarr_value.*17h[0-9a-f]*E' >"$work/symbols"
+    grep -qF -f "$work/symbols" "${CARGO_TARGET_DIR:-target}/$1"/optimized/deps/libknarr_value-*.rlib ||
+        fail "the profile does not match the build" "build without --optimize"
 }

@@ -200,6 +200,7 @@ def test_the_deb_depends_on_every_package_that_a_node_needs(bare: Path) -> None:
         ("install.sh knarr.tar.gz", "knarr.tar.gz is neither a .deb nor a wheel"),
         ("package.sh --arch", "--arch needs a value"),
         ("package.sh --arch armhf", "--arch must be amd64 or arm64, not armhf"),
+        ("package.sh --optimize --wheel a.whl", "--wheel and --optimize cannot be combined"),
         ("package.sh --arch arm64 --wheel a.whl", "--wheel and --arch cannot be combined"),
     ],
 )
