@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import weakref
 from collections.abc import Callable
 from functools import cached_property
 
@@ -22,10 +21,7 @@ class LinkMonitor:
 
     @cached_property
     def _announcements(self) -> socket.socket:
-        made = rtnetlink.connect()
-        weakref.finalize(self, made.close)
-        netlink.subscribe(made, self._groups, QUEUE_BYTES)
-        return made
+        return rtnetlink.subscribe(self, self._groups, QUEUE_BYTES)
 
     def check_if_changed(self, check: Callable[[], None], desired: object = None) -> None:
         """Call `check`, unless it has succeeded for the same `desired`, and the kernel has announced nothing since."""

@@ -10,7 +10,6 @@ import logging
 import socket
 import threading
 import time
-import weakref
 from collections.abc import Mapping
 from functools import cached_property
 from ipaddress import IPv4Network
@@ -62,10 +61,7 @@ class Router:
 
     @cached_property
     def _announcements(self) -> socket.socket:
-        made = rtnetlink.connect()
-        weakref.finalize(self, made.close)
-        netlink.subscribe(made, rtnetlink.GROUPS, QUEUE_BYTES)
-        return made
+        return rtnetlink.subscribe(self, rtnetlink.GROUPS, QUEUE_BYTES)
 
     def apply(self, changed: Mapping[str, Peer | None], cluster_cidr: str) -> dict[str, str]:
         """Take the nodes that have changed (None: it is gone), and bring the kernel up to date. Returns for each node

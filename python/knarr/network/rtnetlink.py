@@ -9,6 +9,7 @@ import errno
 import os
 import socket
 import struct
+import weakref
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -47,6 +48,14 @@ class Entry(NamedTuple):
 
 def connect() -> socket.socket:
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+
+
+def subscribe(owner: object, groups: int, queue_bytes: int) -> socket.socket:
+    """A socket for the kernel's announcements, which is closed with its owner."""
+    made = connect()
+    weakref.finalize(owner, made.close)
+    netlink.subscribe(made, groups, queue_bytes)
+    return made
 
 
 def link_index(name: str) -> int:
