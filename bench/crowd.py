@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -25,7 +26,7 @@ from knarr.kits import netns
 from knarr.network import netlink, nft_monitor
 
 from bench.isolation import isolated
-from bench.processes import TICKS, resident_bytes
+from bench.processes import cpu_seconds_with_children, resident_bytes
 from bench.programs import program
 from bench.results import KNARR, KUBERNETES, Figure, Unavailable
 from bench.sides import NODE, Knarr
@@ -34,7 +35,8 @@ NODES = 10_000
 PODS_CIDR = "100.64.0.0/10"
 FLAGS = ("--cluster-cidr", PODS_CIDR, "--node-cidr-mask-size", "26", "--node-monitor-grace-period", "86400")
 FIRST_NODE, FIRST_POD, FIRST_MARKER = (IPv4Address(text) for text in ("10.210.0.1", "100.65.0.1", "198.18.0.1"))
-ENDPOINTS, RATE, PHASE_SECONDS, WRITERS = 10, 20, 20, 32
+ENDPOINTS, RATE, WRITERS = 10, 20, 32
+PHASE_SECONDS = 30  # kube-proxy's sync period
 SETTLE_SECONDS_MAX, QUIET_SHARE = 600, 0.1
 
 Step = Callable[[int], Awaitable[object]]
@@ -71,12 +73,12 @@ def kube_proxy(kubeconfig: Path, directory: Path) -> Iterator[int]:
     with open(netns.OWN) as outer, netns.empty(), (directory / "kube-proxy.log").open("w") as log:
         link = f"ip link add eth0 up type veth peer name peer0 netns /proc/{os.getpid()}/fd/{outer.fileno()}"
         subprocess.run(["sh", "-ec", f"{link}; ip address add 192.0.2.78/24 dev eth0"], check=True)
-        process = subprocess.Popen(command, stdout=log, stderr=log)
+        process = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
     try:
         subprocess.run(["ip", "link", "set", "peer0", "master", "bench0", "up"], check=True)
         yield process.pid
     finally:
-        process.kill()
+        os.killpg(process.pid, signal.SIGKILL)  # its nft too
         process.wait()
 
 
@@ -120,11 +122,6 @@ class Arrivals:
             await asyncio.sleep(1)
         seconds, self.seconds = sorted(self.seconds), []
         return seconds[int(len(seconds) * 0.99)] * 1000
-
-
-def cpu_seconds(pid: int) -> float:
-    """With that of the children that have ended."""
-    return sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15])) / TICKS
 
 
 def manifest(kind: str, name: str, labels: Mapping[str, str] | None = None, **content: Any) -> dict[str, Any]:
@@ -190,12 +187,13 @@ class Crowd:
 
 
 async def settle(pids: Mapping[str, int]) -> None:
-    """Wait until both sides have caught up."""
+    """Wait until both sides have caught up. Raises Unavailable if one stays busy."""
     for _ in range(SETTLE_SECONDS_MAX // 3):
-        before = [cpu_seconds(pid) for pid in pids.values()]
+        before = {pid: cpu_seconds_with_children(pid) for pid in pids.values()}
         await asyncio.sleep(3)
-        if all(cpu_seconds(pid) - then < 3 * QUIET_SHARE for pid, then in zip(pids.values(), before, strict=True)):
+        if all(cpu_seconds_with_children(pid) - then < 3 * QUIET_SHARE for pid, then in before.items()):
             return
+    raise Unavailable(f"{' or '.join(pids)} is still busy after {SETTLE_SECONDS_MAX} s")
 
 
 async def fill(step: Step, count: int, pids: Mapping[str, int]) -> None:
@@ -211,13 +209,13 @@ async def fill(step: Step, count: int, pids: Mapping[str, int]) -> None:
 
 async def phase(label: str, pids: Mapping[str, int], step: Step | None = None, rate: int = 1) -> Figure:
     """Each side's share of a core while `step` is called at this rate."""
-    before, began = {name: cpu_seconds(pid) for name, pid in pids.items()}, time.monotonic()
+    before, began = {name: cpu_seconds_with_children(pid) for name, pid in pids.items()}, time.monotonic()
     for number in range(PHASE_SECONDS * rate):
         if step is not None:
             await step(number)
         await asyncio.sleep(began + (number + 1) / rate - time.monotonic())
     seconds = time.monotonic() - began
-    shares = {name: 100 * (cpu_seconds(pid) - before[name]) / seconds for name, pid in pids.items()}
+    shares = {name: 100 * (cpu_seconds_with_children(pid) - before[name]) / seconds for name, pid in pids.items()}
     print(f"measured: {label}: {shares}", file=sys.stderr, flush=True)
     return Figure(label, "% of a core", shares)
 

@@ -9,8 +9,11 @@ import sys
 import time
 from collections.abc import Iterable, Sequence
 
+from knarr.kits.process import stat_fields
+
 TICKS = os.sysconf("SC_CLK_TCK")
 MB = 1e6
+OWN_TIMES, ENDED_CHILDREN_TIMES = slice(11, 13), slice(13, 15)
 
 
 def exit_on_sigterm() -> None:
@@ -44,15 +47,20 @@ def with_children(pids: Iterable[int]) -> list[int]:
 
 def cpu_seconds(pids: Iterable[int]) -> float:
     """User and system time used so far, with a resolution of one clock tick (10 ms)."""
-    total = 0
-    for pid in pids:
-        try:
-            with open(f"/proc/{pid}/stat") as file:
-                fields = file.read().rpartition(")")[2].split()
-        except OSError:
-            continue
-        total += int(fields[11]) + int(fields[12])
-    return total / TICKS
+    return _ticks(pids, OWN_TIMES) / TICKS
+
+
+def cpu_seconds_with_children(pid: int) -> float:
+    """Also that of all its descendants, whether they run or have ended."""
+    while True:
+        family = with_children([pid])
+        ticks = _ticks(family, OWN_TIMES) + _ticks(family, ENDED_CHILDREN_TIMES)
+        if set(family) <= set(with_children([pid])):  # the time of one that ends meanwhile moves to its parent
+            return ticks / TICKS
+
+
+def _ticks(pids: Iterable[int], fields: slice) -> int:
+    return sum(int(ticks) for pid in pids for ticks in stat_fields(f"/proc/{pid}/stat")[fields])
 
 
 def cpu_precise(pid: int) -> float:
