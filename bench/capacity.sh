@@ -10,3 +10,4 @@ sh deploy/package.sh --optimize --arch "$(uname -m)"
 .venv/bin/python -m tools bench --record rates wheel node start crowd crowd-large restart
 .venv/bin/python -m tools scale --record --failover 5000
 .venv/bin/python -m tools scale --record --failover 1000 --etcd
+.venv/bin/python -m tools scale --record --failover 10000
