@@ -17,7 +17,8 @@ from knarr.network.values import ignore, parse_address, parse_each, parse_networ
 
 Object = dict[str, Any]
 SYSTEM = f"/api/v1/namespaces/{NAMESPACE}"
-ON_A_MASTER = "run it on a master"
+SERVICE_CIDRS = "/apis/networking.k8s.io/v1/servicecidrs"
+ON_A_MASTER, ANOTHER = "run it on a master", "use another range"
 KNARR_NODE = "knarr.dev/volumes"
 """An annotation that every agent sets, and no kubelet."""
 RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4")))
@@ -47,32 +48,44 @@ def add(config: Config, text: str) -> Use:
         raise Refusal(str(error), "use an unused private range, such as 10.245.0.0/16") from None
     with failing_as(f"cannot add {network}", ON_A_MASTER):
         system = call(config, "GET", SYSTEM)
-        check(config, network, _ranges(config, system), list(_nodes(config)))
+        _check_ranges(config, network, _ranges(config, system))
+        _check_nodes(config, network)
+        _check_routes(config, network)
         annotations = system["metadata"].setdefault("annotations", {})
         annotations[ANNOTATION] = ",".join(map(str, (*added_ranges(system), network)))
         call(config, "PUT", SYSTEM, system)
     return uses([network], config.node_prefix, [])[0]
 
 
-def check(config: Config, network: IPv4Network, ranges: Sequence[IPv4Network], nodes: Sequence[Object]) -> None:
-    """Raises Refusal if the range cannot be added to these."""
-    size, another = config.node_prefix, "use another range"
+def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Network]) -> None:
+    size = config.node_prefix
     if not size - NODES_BITS_MAX <= network.prefixlen <= size:
         smallest = max(size - NODES_BITS_MAX, 8)
         raise Refusal(f"{network} does not fit nodes that get a /{size} each", f"use a /{smallest} to a /{size}")
     taken = {each: "the reserved range" for each in RESERVED} | dict.fromkeys(ranges, "the pod range")
-    for other, what in (taken | {IPv4Network(config.service_cidr): "the Service range"}).items():
+    for other, what in (taken | dict.fromkeys(_service_ranges(config), "the Service range")).items():
         if network.overlaps(other):
-            raise Refusal(f"{network} overlaps {what} {other}", another)
-    for node in nodes:
+            raise Refusal(f"{network} overlaps {what} {other}", ANOTHER)
+
+
+def _check_nodes(config: Config, network: IPv4Network) -> None:
+    for node in _nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
-            raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", another)
-        if overlapping := [own for own in _ranges_of(node) if own.overlaps(network)]:
-            raise Refusal(f"{network} overlaps {overlapping[0]}, the pod range of node {name}", another)
+            raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", ANOTHER)
+        # A part of the usual size counts as taken, so a range whose annotation was lost can be added again.
+        if odd := [own for own in _ranges_of(node) if own.overlaps(network) and own.prefixlen != config.node_prefix]:
+            raise Refusal(f"{network} overlaps {odd[0]}, the pod range of node {name}", ANOTHER)
         if _ranges_of(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
+
+
+def _check_routes(config: Config, network: IPv4Network) -> None:
+    from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without it
+
+    if config.real and config.cri is None and (found := overlapping_routes({"the range": str(network)})):
+        raise Refusal(found[0].message, ANOTHER)
 
 
 def uses(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[Use]:
@@ -100,9 +113,17 @@ def _ranges(config: Config, system: Object) -> list[IPv4Network]:
     return [IPv4Network(config.cluster_cidr), *added_ranges(system)]
 
 
+def _service_ranges(config: Config) -> list[IPv4Network]:
+    added = [text for each in call(config, "GET", SERVICE_CIDRS)["items"] for text in each["spec"]["cidrs"]]
+    return _ipv4([config.service_cidr, *added])
+
+
 def _ranges_of(node: Object) -> list[IPv4Network]:
-    parsed = parse_each(parse_network, (node.get("spec") or {}).get("podCIDRs"), ignore)
-    return [each for each in parsed if isinstance(each, IPv4Network)]
+    return _ipv4((node.get("spec") or {}).get("podCIDRs") or [])
+
+
+def _ipv4(texts: Sequence[str]) -> list[IPv4Network]:
+    return [each for each in parse_each(parse_network, texts, ignore) if isinstance(each, IPv4Network)]
 
 
 def _nodes(config: Config) -> Iterator[Object]:

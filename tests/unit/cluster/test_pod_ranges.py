@@ -8,10 +8,14 @@ from typing import Any
 
 import pytest
 from knarr.cluster import pod_ranges
+from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
 from knarr.network.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combined
 
-CONFIG: Any = SimpleNamespace(cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24)
+CONFIG: Any = SimpleNamespace(
+    cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24, real=True, cri=None
+)
+ROUTES = [{"dst": "default", "dev": "eth0"}, {"dst": "172.17.0.0/16", "dev": "docker0"}]
 
 
 def node(name: str, cidr: str = "", address: str = "192.168.1.10", *annotations: str) -> dict[str, Any]:
@@ -26,12 +30,15 @@ class Server:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, nodes: list[dict[str, Any]]) -> None:
         self.system, self.nodes = {"metadata": {"annotations": {ANNOTATION: "10.250.0.0/24"}}}, nodes
         monkeypatch.setattr(pod_ranges, "call", self.call)
+        monkeypatch.setattr(network, "ip_json", lambda *_: ROUTES)
 
     def call(self, _config: object, method: str, path: str, body: Any = None, **_options: object) -> Any:
         if method == "PUT":
             self.system = body
         if path == pod_ranges.SYSTEM:
             return {"metadata": {"annotations": dict(self.system["metadata"]["annotations"])}}
+        if path == pod_ranges.SERVICE_CIDRS:
+            return {"items": [{"spec": {"cidrs": ["fd00::/112", "10.100.0.0/24"]}}]}
         return {"items": self.nodes, "metadata": {}}
 
 
@@ -47,16 +54,30 @@ class Server:
         ("10.244.0.0/16", "overlaps the pod range 10.244.0.0/22"),
         ("10.250.0.0/24", "overlaps the pod range 10.250.0.0/24"),
         ("10.96.4.0/24", "overlaps the Service range"),
+        ("10.100.0.0/16", "overlaps the Service range 10.100.0.0/24"),
         ("192.168.0.0/16", "contains 192.168.1.10, the address of node a"),
-        ("172.16.0.0/16", "overlaps 172.16.3.0/24, the pod range of node a"),
+        ("172.16.0.0/16", "overlaps 172.16.3.0/25, the pod range of node a"),
         ("10.245.0.0/16", "node old runs a release that would not route 10.245.0.0/16"),
     ],
 )
 def test_a_harmful_range_is_rejected(monkeypatch: pytest.MonkeyPatch, text: str, message: str) -> None:
-    server = Server(monkeypatch, [node("a", "172.16.3.0/24"), node("old", "10.244.0.0/24", "", pod_ranges.KNARR_NODE)])
+    server = Server(monkeypatch, [node("a", "172.16.3.0/25"), node("old", "10.244.0.0/24", "", pod_ranges.KNARR_NODE)])
     with pytest.raises(Refusal, match=message):
         pod_ranges.add(CONFIG, text)
     assert server.system["metadata"]["annotations"] == {ANNOTATION: "10.250.0.0/24"}
+
+
+@pytest.mark.parametrize("text", ["172.16.0.0/12", "172.17.4.0/24"])
+def test_a_range_that_overlaps_a_route_of_the_host_is_rejected(monkeypatch, text):
+    Server(monkeypatch, [])
+    with pytest.raises(Refusal, match=r"the route to 172\.17\.0\.0/16 on docker0"):
+        pod_ranges.add(CONFIG, text)
+
+
+def test_a_lost_range_can_be_added_again(monkeypatch):
+    Server(monkeypatch, [node("a", "10.245.1.0/24")])
+    pod_ranges.add(CONFIG, "10.245.0.0/23")
+    assert pod_ranges.listed(CONFIG)[-1] == (IPv4Network("10.245.0.0/23"), 1, 2)
 
 
 def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from knarr.agent import AgentConfig
@@ -24,9 +24,13 @@ def routes(config: Config, _host: Host) -> Iterator[Result]:
     ranges = {"--service-cidr": config.service_cidr}
     if config.cri is None:  # otherwise that runtime's CNI plugin routes the pod range
         ranges["--cluster-cidr"] = config.cluster_cidr
+    yield from overlapping_routes(ranges) or [ok(f"no route overlaps {' or '.join(ranges.values())}")]
+
+
+def overlapping_routes(ranges: Mapping[str, str]) -> list[Result]:
+    """ranges: by the name that a message gives each."""
     foreign = [route for route in ip_json("-4", "route", "show") if is_foreign(route)]
-    problems = [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
-    yield from problems or [ok(f"no route overlaps {' or '.join(ranges.values())}")]
+    return [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
 
 
 def is_foreign(route: dict[str, Any]) -> bool:
