@@ -1,7 +1,8 @@
 """Resource usage of nodes and pods, read from `/metrics/resource` of each node's agent (port 10250).
 
 Nodes are only read when a client requests their metrics, and not again while those are fresh. A request waits for a few
-nodes. Many are read in the background, and requests get their previous metrics meanwhile.
+nodes. Many are read in the background, and requests get their previous metrics meanwhile. No request waits for a
+node that did not respond the last time.
 
 CPU usage is the difference between two samples: the previous one if it is recent enough, otherwise a second sample is
 taken one second later.
@@ -66,10 +67,12 @@ class Use(NamedTuple):
 
 
 class Figures(NamedTuple):
-    """The average usage of a node's containers and of the node itself over some seconds."""
+    """The average usage of a node's containers and of the node itself over some seconds. at: when they ended, by this
+    process's clock."""
 
     seconds: float
     used: Mapping[Container, Use]
+    at: float
 
     @property
     def node(self) -> Use | None:
@@ -99,7 +102,7 @@ def between(before: Sample, after: Sample) -> Figures:
         seconds = after.measured[who] - before.measured.get(who, float("inf"))
         if spent >= 0 and seconds > 0 and who in after.memory:
             used[who] = Use(int(spent / seconds * 1e9), int(after.memory[who]))
-    return Figures(after.at - before.at, used)
+    return Figures(after.at - before.at, used, after.at)
 
 
 def _in_background(work: Callable[[], None]) -> None:
@@ -114,7 +117,7 @@ class Usage:
         self._sleep = sleep
         self._samples: dict[str, tuple[Sample | None, Sample]] = {}
         self._reading: set[str] = set()
-        self._silent: set[str] = set()
+        self._silent: dict[str, float] = {}  # when each last failed to respond
         self._changed = threading.Condition()
         self._fresh, self._recent = _FRESH, _RECENT
 
@@ -124,15 +127,19 @@ class Usage:
         with self._changed:
             self._fresh = max(_FRESH, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
             self._recent = max(_RECENT, 3 * self._fresh)
-            idle = wanted.keys() - self._reading  # concurrent requests share one sample
+            now = time.monotonic()
+            self._silent = {name: at for name, at in self._silent.items() if now - at < self._recent}
+            just_failed = {name for name, at in self._silent.items() if now - at < self._fresh}
+            idle = wanted.keys() - self._reading - just_failed  # concurrent requests share one sample
             stale = {name: wanted[name] for name in idle if not self._good(name, self._fresh)}
             self._reading.update(stale)
-        if len(stale) > _AT_ONCE:
-            _in_background(partial(self._refresh, stale))
-        elif stale:
-            self._refresh(stale)
+            later = {name: node for name, node in stale.items() if len(stale) > _AT_ONCE or name in self._silent}
+        if later:
+            _in_background(partial(self._refresh, later))
+        if awaited := {name: node for name, node in stale.items() if name not in later}:
+            self._refresh(awaited)
         with self._changed:
-            missing = {name for name in wanted.keys() - self._silent if not self._good(name, self._recent)}
+            missing = {name for name in wanted.keys() - self._silent.keys() if not self._good(name, self._recent)}
             self._changed.wait_for(lambda: missing.isdisjoint(self._reading), _WAIT)
             pairs = {name: self._samples[name] for name in wanted if self._good(name, self._recent)}
         return {name: between(before, after) for name, (before, after) in pairs.items() if before is not None}
@@ -167,8 +174,10 @@ class Usage:
         with self._changed:
             for name, sample in samples.items():
                 _, last = self._samples.pop(name, (None, None))
-                (self._silent.add if sample is None else self._silent.discard)(name)
-                if sample is not None:
+                if sample is None:
+                    self._silent[name] = time.monotonic()
+                else:
+                    self._silent.pop(name, None)
                     recent = last if last is not None and sample.at - last.at < self._recent else None
                     self._samples[name] = (recent, sample)
             return {name: node for name, node in nodes.items() if name in self._samples and not self._samples[name][0]}

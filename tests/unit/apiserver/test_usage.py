@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from knarr.apiserver import usage
+from knarr.apiserver.routes import metrics
 from knarr.apiserver.usage import Usage, Use, between, hollow, read
 
 TEXT = """# HELP container_cpu_usage_seconds_total Cumulative cpu time
@@ -57,6 +59,7 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
         now += seconds
 
     monkeypatch.setattr(usage.time, "monotonic", lambda: now)
+    monkeypatch.setattr(usage, "_in_background", lambda work: work())
     figures = Usage(fetch, sleep)
     nodes = [{"metadata": {"name": name}} for name in ("here", "gone")]
     found = figures.of(nodes)
@@ -110,3 +113,33 @@ def test_many_nodes_are_read_in_the_background_and_not_for_every_request(monkeyp
     assert (request(), request(), len(reads)) == (40, 40, 80), "the last figures are served meanwhile"
     threads.pop()()
     assert (request(), len(reads), threads) == (40, 120, [])
+
+
+def test_a_node_that_did_not_respond_delays_no_further_request(monkeypatch):
+    now, reads, threads = 1000.0, [], []
+
+    def fetch(_node):
+        reads.append(now)
+        if now < 1010:
+            raise OSError("timed out")
+        return TEXT.format(cpu=len(reads), node=len(reads), ms=len(reads))
+
+    monkeypatch.setattr(usage, "time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr(usage, "_in_background", threads.append)
+    figures, nodes = Usage(fetch, lambda _: None), [{"metadata": {"name": "n"}}]
+    assert (figures.of(nodes), figures.of(nodes), reads, threads) == ({}, {}, [1000.0], [])
+    now += 10
+    assert (figures.of(nodes), reads) == ({}, [1000.0])
+    threads.pop()()
+    assert list(figures.of(nodes)) == ["n"]
+
+
+def test_the_timestamp_of_metrics_is_that_of_their_sample(monkeypatch):
+    """The autoscaler ignores what was measured before a pod was Ready."""
+    figures = between(sample(5.0, 10, 100, measured=1000), sample(15.0, 15, 120, measured=1010))
+    node = {"metadata": {"name": "n"}, "status": {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}}}
+    server = SimpleNamespace(usage=SimpleNamespace(of=lambda _: {"n": figures}))
+    monkeypatch.setattr(metrics, "time", SimpleNamespace(monotonic=lambda: 55.0))
+    monkeypatch.setattr(metrics.clock, "now", lambda: datetime(2026, 1, 2, 3, 4, 50, 500_000, tzinfo=UTC))
+    [shown] = metrics._nodes(server, [node])
+    assert (shown["timestamp"], shown["window"]) == ("2026-01-02T03:04:10Z", "10s")

@@ -5,7 +5,9 @@ The gateway does not call these routes while an APIService assigns the group to 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator, Mapping
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer, wants_table
@@ -23,7 +25,7 @@ _BASE: Final = f"/apis/{VERSION}"
 _SELECT: Final = ("labelSelector", "fieldSelector")
 _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
-_WINDOW: Final = 0.0  # metrics of hollow nodes are averages over this many seconds
+_TIME: Final = "%Y-%m-%dT%H:%M:%SZ"
 
 
 def nodes(server: ApiServer, request: Request) -> Response:
@@ -69,9 +71,9 @@ def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
         name = each["metadata"]["name"]
         if name in spent:
             total = Use(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
-            yield _shown(each, _WINDOW) | {"usage": _usage(total)}
+            yield _shown(each) | {"usage": _usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _shown(each, used[name].seconds) | {"usage": _usage(use)}
+            yield _shown(each, used[name]) | {"usage": _usage(use)}
 
 
 def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
@@ -84,9 +86,9 @@ def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
             continue
         if is_hollow(on):
             containers = [{"name": one["name"], "usage": _usage(hollow(each))} for one in each["spec"]["containers"]]
-            yield _shown(each, _WINDOW) | {"containers": containers}
+            yield _shown(each) | {"containers": containers}
         elif found := _containers(each, used):
-            yield _shown(each, used[on["metadata"]["name"]].seconds) | {"containers": found}
+            yield _shown(each, used[on["metadata"]["name"]]) | {"containers": found}
 
 
 def _named(server: ApiServer, names: set[str]) -> list[Object]:
@@ -115,14 +117,16 @@ def _usage(use: Use) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
-def _shown(of: Object, seconds: float) -> Object:
-    """The metadata of its metrics."""
-    now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
-    known = of["metadata"]
-    metadata = {key: known[key] for key in ("name", "namespace") if key in known} | {"creationTimestamp": now}
+def _shown(of: Object, figures: Figures | None = None) -> Object:
+    """The metadata of its metrics. Those of a hollow node have no figures, and are of this moment."""
+    now, known = clock.now(), of["metadata"]
+    age, seconds = (time.monotonic() - figures.at, figures.seconds) if figures else (0.0, 0.0)
+    measured = (now - timedelta(seconds=age)).strftime(_TIME)
+    metadata = {key: known[key] for key in ("name", "namespace") if key in known}
+    metadata["creationTimestamp"] = now.strftime(_TIME)
     if known.get("labels"):
         metadata["labels"] = known["labels"]
-    return {"metadata": metadata, "timestamp": now, "window": f"{seconds:.3f}".rstrip("0").rstrip(".") + "s"}
+    return {"metadata": metadata, "timestamp": measured, "window": f"{seconds:.3f}".rstrip("0").rstrip(".") + "s"}
 
 
 def _one(request: Request, kind: str, plural: str, name: str, found: Object | None) -> Response:
