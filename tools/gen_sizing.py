@@ -6,6 +6,8 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
+from knarr.cluster.config_checks import NODES_BITS_MAX
+
 from bench import report
 from bench.results import KNARR, Section
 
@@ -37,6 +39,11 @@ def table(sections: Mapping[str, Section]) -> str:
         amounts = ((fixed + (values[label] - fixed) * size / measured) / divisor for size in sizes)
         lines.append([name, unit, *(report.number(float(f"{amount:.2g}")) for amount in amounts)])
     for mask in (24, 26):
-        prefixes = (mask - math.ceil(math.log2(size)) for size in sizes)
-        lines.append([f"pod ranges, a /{mask} for each node", "", *(f"/{prefix}" for prefix in prefixes)])
+        lines.append([f"pod ranges, a /{mask} for each node", "", *(_ranges(size, mask) for size in sizes)])
     return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
+
+
+def _ranges(nodes: int, mask: int) -> str:
+    bits = min(math.ceil(math.log2(nodes)), NODES_BITS_MAX)
+    count = math.ceil(nodes / (1 << bits))
+    return f"{count} of /{mask - bits}" if count > 1 else f"/{mask - bits}"
