@@ -52,17 +52,27 @@ class LogFile:
             return os.open(self.path, flags, 0o600)
 
     def _rotate(self) -> None:
-        now = datetime.now(UTC)
-        while self._rotated_name(now).exists():
-            now += timedelta(milliseconds=1)
-        newest = self.path.rename(self._rotated_name(now))
-        pattern = re.compile(f"{re.escape(self.path.stem)}-{_STAMP}{re.escape(self.path.suffix)}")
-        # The newest one stays, even if the clock was set back.
-        older = sorted(path for path in self.path.parent.iterdir() if pattern.fullmatch(path.name) and path != newest)
-        expired = self._rotated_name(now - timedelta(days=self.days_max))
-        for newer_count, path in enumerate(reversed(older), 1):
-            if 0 < self.rotated_max <= newer_count or (self.days_max and path < expired):
-                path.unlink(missing_ok=True)
+        now, older = datetime.now(UTC), self._rotated_times()
+        # The names keep the order of the files, even within one millisecond or after the clock was set back.
+        self.path.rename(self._rotated_name(max(now, older[0] + timedelta(milliseconds=1)) if older else now))
+        expired = now - timedelta(days=self.days_max)
+        for newer_count, time in enumerate(older, 1):
+            path = self._rotated_name(time)
+            with suppress(FileNotFoundError):
+                # A name may be in the future, so the last write counts too.
+                too_old = self.days_max and min(time.timestamp(), path.stat().st_mtime) < expired.timestamp()
+                if too_old or 0 < self.rotated_max <= newer_count:
+                    path.unlink()
+
+    def _rotated_times(self) -> list[datetime]:
+        """The times in the names of the rotated files, newest first."""
+        pattern = re.compile(f"{re.escape(self.path.stem)}-({_STAMP}){re.escape(self.path.suffix)}")
+        times = []
+        for path in self.path.parent.iterdir():
+            if match := pattern.fullmatch(path.name):
+                with suppress(ValueError):  # no date, so not ours
+                    times.append(datetime.strptime(match[1], "%Y-%m-%dT%H-%M-%S.%f").replace(tzinfo=UTC))
+        return sorted(times, reverse=True)
 
     def _rotated_name(self, time: datetime) -> Path:
         stamp = f"{time:%Y-%m-%dT%H-%M-%S}.{time.microsecond // 1000:03}"
