@@ -48,6 +48,8 @@ _HOST: Final = "127.0.0.1"
 _MEMORY: Final = "/dev/shm"
 _NEVER: Final = 100 * 365 * 86400  # seconds
 _JUMPS_MAX: Final = 50
+_NOT_READY: Final = "node.kubernetes.io/not-ready"
+_UNTAINT_SECONDS_MAX: Final = 60
 # The interval between two checks for writes, how many checks in a row must find none, and the total time limit in
 # seconds.
 _LOOK, _QUIET_LOOKS, _SETTLE_MAX = 0.002, 3, 1.0
@@ -133,14 +135,19 @@ class Cluster:
         return Client(self.kubeconfig)
 
     def add_nodes(self, count: int, *, cpu: int | str = 8, memory: str = "32Gi", pods: int = 110) -> list[str]:
-        """Add nodes on which pods become Ready without running anything. Returns their names."""
+        """Add nodes on which pods become Ready without running anything. Returns their names once they accept pods,
+        or at once if the controller node-lifecycle does not run. Raises ApiError, TimeoutError."""
         from knarr.load.nodes import HollowNodes
 
         if self._nodes is None:
             self._nodes = HollowNodes(HttpClient(load_kubeconfig(self.kubeconfig), user_agent="knarr-hollow"))
             self.run(self._nodes.start())
         capacity = {"cpu": str(cpu), "memory": memory, "pods": str(pods)}
-        return self.run(self._nodes.add(count, {"status": {"capacity": capacity}}))
+        names = self.run(self._nodes.add(count, {"status": {"capacity": capacity}}))
+        if any(each.name == "node-lifecycle" for each in load(self._controllers)):
+            for name in names:
+                _await_untainted(self._running()[0], name)
+        return names
 
     def add_operator(self, *controllers: Controller) -> None:
         """Run your own controllers beside the built-in ones, until the cluster stops."""
@@ -243,6 +250,17 @@ async def _until_next_timer() -> float:
     loop = asyncio.get_running_loop()
     timers: list[asyncio.TimerHandle] = getattr(loop, "_scheduled", [])
     return min((timer.when() for timer in timers if not timer.cancelled()), default=float("inf")) - loop.time()
+
+
+def _await_untainted(server: ApiServer, name: str) -> None:
+    """A new Node has the taint not-ready until the controller has seen that it is Ready."""
+    end = time.monotonic() + _UNTAINT_SECONDS_MAX
+    while node := server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}):
+        if all(taint["key"] != _NOT_READY for taint in node["spec"].get("taints", ())):
+            return
+        if time.monotonic() > end:
+            raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
+        time.sleep(_LOOK)
 
 
 def ensure_account(server: ApiServer) -> None:

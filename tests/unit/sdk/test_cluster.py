@@ -37,6 +37,20 @@ def test_clusters_stand_side_by_side_and_a_folder_is_found_again(tmp_path: Path)
         assert again.client.get("pod", "a").spec.nodeName in ("node-1", "node-2")
 
 
+def test_added_nodes_accept_pods_at_once() -> None:
+    with Cluster() as c:
+        client = c.client
+        client.list("nodes")
+        c.add_nodes(50)
+        assert [node.spec.get("taints", []) for node in client.list("nodes")] == [[]] * 50
+
+
+def test_nodes_are_added_without_the_controller_that_removes_their_taint() -> None:
+    with Cluster(controllers=()) as c:
+        assert c.add_nodes(1) == ["node-1"]
+        assert [taint.key for taint in c.client.get("node", "node-1").spec.taints] == ["node.kubernetes.io/not-ready"]
+
+
 def test_nothing_is_left_when_the_test_is_killed() -> None:
     code = (
         "from knarr import Cluster\nc = Cluster().start()\nprint(c.kubeconfig, flush=True)\nimport time; time.sleep(60)"
