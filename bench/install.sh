@@ -19,7 +19,7 @@ if [ -z "${KNARR_BENCH_SCRATCH:-}" ]; then
     node_packages
     scratch=$(mktemp -d /var/tmp/knarr-bench-XXXXXX)
     trap 'rm -rf "$scratch"' EXIT
-    trap 'exit 130' INT TERM
+    trap 'exit 130' INT TERM HUP
     KNARR_BENCH_SCRATCH=$scratch unshare --mount --net sh bench/install.sh "$package"
     exit
 fi
@@ -53,7 +53,7 @@ step() {
 total_ms=0 bin=/usr/lib/knarr/bin
 step "install the package" sh deploy/install.sh "$package"
 trap '$bin/knarr down --purge --data-dir "$scratch/data" >/dev/null' EXIT
-trap 'exit 130' INT TERM
+trap 'exit 130' INT TERM HUP
 step "start the cluster" $bin/knarr up --detach --config /dev/null --data-dir "$scratch/data"
 step "build the image" $bin/python deploy/images/build.py "$scratch/images.tar"
 step "deploy the example and fetch its page" $bin/python deploy/show.py --data-dir "$scratch/data" --images "$scratch/images.tar"

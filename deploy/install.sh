@@ -97,6 +97,7 @@ case $package in
 *://*)
     downloads=$(mktemp -d)
     trap 'rm -rf "$downloads"' EXIT
+    trap 'exit 130' INT TERM HUP
     file=$downloads/$name
     download "$package" "$file" || fail "could not download $name"
     ;;

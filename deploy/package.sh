@@ -64,6 +64,7 @@ else
     need_tools "$UV_REQUIREMENT" "$MATURIN_REQUIREMENT" 'ziglang==0.15.2'
     staging=$(mktemp -d)
     trap 'rm -rf "$staging"' EXIT
+    trap 'exit 130' INT TERM HUP
     maturin sdist --out "$out"
     for target in $targets; do
         flags=${RUSTFLAGS:-} profile=''

@@ -23,6 +23,7 @@ dist=$(realpath -m "${DIST:-dist}")
 checkout=$PWD
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
+trap 'exit 130' INT TERM HUP
 install_packages ip=iproute2 debootstrap=debootstrap /usr/share/keyrings/debian-archive-keyring.gpg=debian-archive-keyring
 need_tools "$UV_REQUIREMENT"
 

@@ -7,6 +7,7 @@ shift
 scratch=$(mktemp -d)
 mount -t tmpfs tmpfs "$scratch"
 trap 'umount --lazy "$scratch"; rmdir "$scratch"' EXIT
+trap 'exit 130' INT TERM HUP
 for directory in /etc /opt; do
     mkdir "$scratch$directory" "$scratch$directory.work"
     mount -t overlay -o "lowerdir=$directory,upperdir=$scratch$directory,workdir=$scratch$directory.work" overlay $directory

@@ -51,6 +51,12 @@ def test_no_path_of_a_development_machine() -> None:
     assert not found
 
 
+def test_a_script_that_cleans_up_also_does_so_when_interrupted() -> None:
+    """dash does not run an EXIT trap when a signal ends it."""
+    alone = re.compile(r"^ *trap .* EXIT\n(?! *trap 'exit 130' INT TERM HUP$)", re.MULTILINE)
+    assert not [name for name, text in texts() if name.endswith(".sh") and alone.search(text)]
+
+
 def test_no_note_about_what_is_yet_to_be_done() -> None:
     words = r"\s*(?:TODO|FIXME|XXX|HACK)\b"
     rust = re.compile(rf"//[/!]?{words}|\btodo!\(|\bunimplemented!\(")
