@@ -14,7 +14,7 @@ import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from knarr.cluster.address import default_node_ip
 from knarr.cluster.pki import ensure_authority, ensure_token_key
@@ -25,6 +25,9 @@ from bench.programs import program
 from bench.results import KUBERNETES, Unavailable
 from bench.servers import free_port, is_listening
 from bench.sides import DEFAULT_ACCOUNT, NODE, READY_SECONDS_MAX, Side, load_images, require_containers
+
+if TYPE_CHECKING:
+    from knarr.agent.daemons.containerd import Containerd
 
 ETCD, APISERVER, CONTROLLERS, SCHEDULER = "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"
 CONTROL_PLANE = (ETCD, APISERVER, CONTROLLERS, SCHEDULER)
@@ -96,6 +99,7 @@ class Peer(Side):
         if (self.folder / "node").exists():
             from knarr.agent import remove_node
 
+            asyncio.run(self._remove_sandboxes())
             remove_node(str(self.folder / "node"), None, NODE)
             mounts = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
             for mount in reversed(mounts):
@@ -239,19 +243,38 @@ class Peer(Side):
         )  # fmt: skip
         self._wait("the node", lambda: b'"reason":"KubeletReady"' in (self.get(f"/api/v1/nodes/{NODE}") or b""), 0.2)
 
-    def _start_containerd(self) -> str:
-        """Returns its endpoint."""
+    def _containerd(self) -> Containerd:
         from knarr.agent import AgentConfig
         from knarr.agent.daemons.containerd import Containerd
-        from knarr.agent.host import cni
 
         data_dir = self.folder / "node"
-        config = AgentConfig(kubeconfig=self.kubeconfig, node_name=NODE, node_ip=self.address, data_dir=data_dir)
-        runtime = Containerd(config)
+        return Containerd(
+            AgentConfig(kubeconfig=self.kubeconfig, node_name=NODE, node_ip=self.address, data_dir=data_dir)
+        )
+
+    def _start_containerd(self) -> str:
+        """Returns its endpoint."""
+        from knarr.agent.host import cni
+
+        data_dir, runtime = self.folder / "node", self._containerd()
         asyncio.run(runtime.start())
         cni.write(runtime.cni_conf_dir, (POD_CIDR,), "br-bench", data_dir / "ipam")
         load_images(data_dir, self.kubeconfig, NODE, self.address)
         return runtime.endpoint
+
+    async def _remove_sandboxes(self) -> None:
+        """`remove_node` removes only an agent's sandboxes. The kubelet's would leave their network namespaces."""
+        from knarr.agent.runtime.cri import CriRuntime
+
+        containerd = self._containerd()
+        await containerd.start()
+        runtime = CriRuntime(containerd.endpoint)
+        try:
+            for sandbox in await runtime.sandboxes():
+                await runtime.stop_sandbox(sandbox.id)
+                await runtime.remove_sandbox(sandbox.id)
+        finally:
+            await runtime.close()
 
 
 def run_against(command: Sequence[str], controllers: bool) -> int:
