@@ -13,10 +13,10 @@ permissions:
 jobs:
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-      - run: sh deploy/package.sh
+      - run: sh deploy/package.sh --optimize
       - uses: actions/upload-artifact@v6
         with:
           name: packages
