@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from ipaddress import IPv4Network
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -40,8 +40,8 @@ def listed(config: Config) -> list[Use]:
         return uses(_ranges(config, call(config, "GET", SYSTEM)), config.node_prefix, list(_nodes(config)))
 
 
-def add(config: Config, text: str) -> Use:
-    """Raises Refusal."""
+def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore: bool = False) -> Use:
+    """restore: the range was lost, and Nodes still have their parts of it. Raises Refusal."""
     try:
         network = parse_range(text)
     except ValueError as error:
@@ -49,8 +49,8 @@ def add(config: Config, text: str) -> Use:
     with failing_as(f"cannot add {network}", ON_A_MASTER):
         system = call(config, "GET", SYSTEM)
         _check_ranges(config, network, _ranges(config, system))
-        _check_nodes(config, network)
-        _check_routes(config, network)
+        _check_nodes(config, network, restore)
+        _check_routes(config, network, warn)
         annotations = system["metadata"].setdefault("annotations", {})
         annotations[ANNOTATION] = ",".join(map(str, (*added_ranges(system), network)))
         call(config, "PUT", SYSTEM, system)
@@ -68,24 +68,30 @@ def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Net
             raise Refusal(f"{network} overlaps {what} {other}", ANOTHER)
 
 
-def _check_nodes(config: Config, network: IPv4Network) -> None:
+def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
     for node in _nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", ANOTHER)
-        # A part of the usual size counts as taken, so a range whose annotation was lost can be added again.
-        if odd := [own for own in _ranges_of(node) if own.overlaps(network) and own.prefixlen != config.node_prefix]:
-            raise Refusal(f"{network} overlaps {odd[0]}, the pod range of node {name}", ANOTHER)
+        # The server has reserved a Node's part only if it was within a known range. Another could be assigned again.
+        for own in (own for own in _ranges_of(node) if own.overlaps(network)):
+            may_be_reserved = own.prefixlen == config.node_prefix
+            if not (restore and may_be_reserved):
+                hint = f"{ANOTHER}, or --restore if this one was added before and lost" if may_be_reserved else ANOTHER
+                raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", hint)
         if _ranges_of(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
 
 
-def _check_routes(config: Config, network: IPv4Network) -> None:
+def _check_routes(config: Config, network: IPv4Network, warn: Callable[[str], None]) -> None:
     from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without it
 
-    if config.real and config.cri is None and (found := overlapping_routes({"the range": str(network)})):
-        raise Refusal(found[0].message, ANOTHER)
+    found = overlapping_routes({"the range": str(network)}) if config.real and config.cri is None else []
+    if errors := [each.message for each in found if each.status == "error"]:
+        raise Refusal(errors[0], ANOTHER)
+    for each in found:
+        warn(f"warning: {each.message}")
 
 
 def uses(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[Use]:

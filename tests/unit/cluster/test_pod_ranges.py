@@ -67,16 +67,28 @@ def test_a_harmful_range_is_rejected(monkeypatch: pytest.MonkeyPatch, text: str,
     assert server.system["metadata"]["annotations"] == {ANNOTATION: "10.250.0.0/24"}
 
 
-@pytest.mark.parametrize("text", ["172.16.0.0/12", "172.17.4.0/24"])
+@pytest.mark.parametrize("text", ["172.16.0.0/12", "172.17.0.0/16"])
 def test_a_range_that_overlaps_a_route_of_the_host_is_rejected(monkeypatch, text):
     Server(monkeypatch, [])
     with pytest.raises(Refusal, match=r"the route to 172\.17\.0\.0/16 on docker0"):
         pod_ranges.add(CONFIG, text)
 
 
-def test_a_lost_range_can_be_added_again(monkeypatch):
-    Server(monkeypatch, [node("a", "10.245.1.0/24")])
-    pod_ranges.add(CONFIG, "10.245.0.0/23")
+def test_a_range_within_a_wider_route_is_added_with_a_warning(monkeypatch):
+    server, warnings = Server(monkeypatch, []), []
+    pod_ranges.add(CONFIG, "172.17.4.0/24", warnings.append)
+    assert warnings == ["warning: the range 172.17.4.0/24 hides a part of the route to 172.17.0.0/16 on docker0"]
+    assert server.system["metadata"]["annotations"] == {ANNOTATION: "10.250.0.0/24,172.17.4.0/24"}
+
+
+def test_a_range_that_a_node_uses_is_added_only_as_a_lost_one(monkeypatch):
+    Server(monkeypatch, [node("a", "10.245.1.0/24"), node("b", "10.246.0.0/25")])
+    with pytest.raises(Refusal, match="the pod range of node a") as rejected:
+        pod_ranges.add(CONFIG, "10.245.0.0/23")
+    assert "--restore" in rejected.value.hint
+    with pytest.raises(Refusal, match="the pod range of node b"):
+        pod_ranges.add(CONFIG, "10.246.0.0/23", restore=True)
+    pod_ranges.add(CONFIG, "10.245.0.0/23", restore=True)
     assert pod_ranges.listed(CONFIG)[-1] == (IPv4Network("10.245.0.0/23"), 1, 2)
 
 

@@ -26,8 +26,9 @@ def list_(data_dir: str | None) -> None:
 
 @command.command()
 @options.data_dir
+@click.option("--restore", is_flag=True, help="The range was added before and lost; nodes still have their parts.")
 @click.argument("cidr")
-def add(data_dir: str | None, cidr: str) -> None:
+def add(data_dir: str | None, restore: bool, cidr: str) -> None:
     """Add a range, such as 10.245.0.0/16. New nodes get their part of it once the earlier ranges are full."""
-    added = pod_ranges.add(load(data_dir), cidr)
+    added = pod_ranges.add(load(data_dir), cidr, options.warn, restore)
     click.echo(f"pod range {added.network} added; its capacity in nodes is {added.capacity}")
