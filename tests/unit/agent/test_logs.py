@@ -124,6 +124,14 @@ def test_rotation_compresses_and_keeps_the_newest(log: Path) -> None:
     assert parse_line(newest) == (b"2026-01-01T00:00:05.000000001Z", b"content 5\n")
 
 
+def test_rotation_keeps_the_newest_after_the_clock_was_set_back(log: Path) -> None:
+    for n, now in enumerate([5000, 5010, 5020, 30, 40, 50]):
+        log.write_bytes(b"%d" % n)
+        rotate(log, 4, now)
+    *compressed, newest = (path.read_bytes() for path in sorted(log.parent.iterdir()))
+    assert [*map(gzip.decompress, compressed), newest] == [b"3", b"4", b"5"]
+
+
 def test_the_tail_is_that_of_the_log_when_it_was_asked_for(tmp_path: Path) -> None:
     log = tmp_path / "0.log"
     log.write_bytes(b"2026-01-01T00:00:00Z stdout F one\n2026-01-01T00:00:01Z stdout F two\n")

@@ -9,13 +9,15 @@ Source: pkg/kubelet/kuberuntime/logs/logs.go, pkg/kubelet/logs/container_log_man
 from __future__ import annotations
 
 import asyncio
+import calendar
 import gzip
 import json
 import logging
 import os
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
@@ -32,6 +34,7 @@ FOLLOW_SECONDS = 0.1
 SETTLE_SECONDS = 2.0
 """containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
 _FRACTION_DIGITS = 9
+_STAMP = "%Y%m%d-%H%M%S"
 
 
 @dataclass(frozen=True)
@@ -237,8 +240,15 @@ def rotate(path: Path, max_files: int, now: float) -> None:
     # The log itself and the one just renamed count as well.
     for old in kept[: max(len(kept) - (max_files - 2), 0)]:
         old.unlink()
-    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now))
+    # The names keep the order of the files, even after the clock was set back.
+    stamp = time.strftime(_STAMP, time.gmtime(max([now, *(at + 1 for at in _rotation_times(kept))])))
     path.rename(path.with_name(f"{path.name}.{stamp}"))
+
+
+def _rotation_times(paths: list[Path]) -> Iterator[int]:
+    for path in paths:
+        with suppress(ValueError):  # another program's file
+            yield calendar.timegm(time.strptime(path.name.removesuffix(".gz").rpartition(".")[2], _STAMP))
 
 
 def _compress(path: Path) -> None:
