@@ -71,7 +71,7 @@ class Cluster:
         self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str | Controller, ...] | None = None
     ) -> None:
         self._folder = Path(folder) if folder is not None else None
-        self._controllers = controllers
+        self._controllers = None if controllers is None else tuple(controllers)
         self._server: ApiServer | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
