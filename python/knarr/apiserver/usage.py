@@ -2,7 +2,7 @@
 
 Nodes are only read when a client requests their metrics, and not again while those are fresh. A request waits for a few
 nodes. Many are read in the background, and requests get their previous metrics meanwhile. No request waits for a
-node that did not respond the last time.
+node that has failed to respond within the last minute.
 
 CPU usage is the difference between two samples: the previous one if it is recent enough, otherwise a second sample is
 taken one second later.
@@ -16,7 +16,7 @@ from __future__ import annotations
 import re
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -42,9 +42,10 @@ _BATCH: Final = 512  # nodes whose first and second samples are taken together
 _READS_PER_SECOND: Final = 100  # with more nodes than this allows, metrics stay fresh for longer
 _WAIT: Final = 15.0  # seconds that a request waits for nodes without metrics
 _PORT: Final = 10250
+_VALUE_MAX: Final = 2**63
 _NODE: Final = ("", "", "")
 _SAMPLE: Final = re.compile(
-    r"^(node|container)_(cpu_usage_seconds_total|memory_working_set_bytes)(\{.*\})? (\S+)( \d+)?"
+    r"^(node|container)_(cpu_usage_seconds_total|memory_working_set_bytes)(\{.*\})? (\S+)( \d{1,14})?$"
 )
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
@@ -66,13 +67,23 @@ class Use(NamedTuple):
     memory: int
 
 
-class Figures(NamedTuple):
-    """The average usage of a node's containers and of the node itself over some seconds. at: when they ended, by this
-    process's clock."""
+class Window(NamedTuple):
+    """The time that an average covers, in seconds since 1970 by the node's clock."""
 
-    seconds: float
+    start: float
+    end: float
+
+
+class Figures(NamedTuple):
+    """The average usage of a node's containers and of the node itself."""
+
     used: Mapping[Container, Use]
-    at: float
+    windows: Mapping[Container, Window]
+
+    def window(self, containers: Sequence[Container] = (_NODE,)) -> Window:
+        """The one that covers the averages of these."""
+        windows = [self.windows[each] for each in containers]
+        return Window(min(each.start for each in windows), max(each.end for each in windows))
 
     @property
     def node(self) -> Use | None:
@@ -80,29 +91,37 @@ class Figures(NamedTuple):
 
 
 def read(text: str, at: float) -> Sample:
-    """Parse the needed metrics from Prometheus' text format."""
+    """Parse the needed metrics from Prometheus' text format. Invalid lines are skipped: a response has the metrics of
+    many nodes, and one of them must not make it fail."""
     sample = Sample(at, {}, {}, {})
     for line in text.splitlines():
-        if found := _SAMPLE.match(line):
-            of, what, labels, value, milliseconds = found.groups()
-            named = dict(_LABEL.findall(labels or ""))
+        if (found := _SAMPLE.match(line)) is None:
+            continue
+        of, what, labels, number, milliseconds = found.groups()
+        named = dict(_LABEL.findall(labels or ""))
+        try:
             who = (named["namespace"], named["pod"], named["container"]) if of == "container" else _NODE
-            (sample.cpu if what.startswith("cpu") else sample.memory)[who] = float(value)
+            value = float(number)
+        except (KeyError, ValueError):
+            continue
+        if 0 <= value < _VALUE_MAX:
+            (sample.cpu if what.startswith("cpu") else sample.memory)[who] = value
             if what.startswith("cpu"):
-                sample.measured[who] = int(milliseconds) / 1000 if milliseconds else at
+                sample.measured[who] = int(milliseconds) / 1000 if milliseconds else time.time()
     return sample
 
 
 def between(before: Sample, after: Sample) -> Figures:
     """The usage between two samples. Containers that started or restarted in between are left out, and so are
     those without a new reading."""
-    used = {}
+    used, windows = {}, {}
     for who, cpu in after.cpu.items():
         spent = cpu - before.cpu.get(who, float("inf"))
         seconds = after.measured[who] - before.measured.get(who, float("inf"))
         if spent >= 0 and seconds > 0 and who in after.memory:
             used[who] = Use(int(spent / seconds * 1e9), int(after.memory[who]))
-    return Figures(after.at - before.at, used, after.at)
+            windows[who] = Window(before.measured[who], after.measured[who])
+    return Figures(used, windows)
 
 
 def _in_background(work: Callable[[], None]) -> None:
@@ -219,7 +238,7 @@ def from_agent(pki_dir: str | None, node: Object) -> str:
         answer = connection.getresponse()
         if answer.status != http.client.OK:
             raise OSError(f"{host}:{port} answered {answer.status}")
-        return answer.read().decode()
+        return answer.read().decode(errors="replace")
     except http.client.HTTPException as error:
         raise OSError(f"{host}:{port}: {error!r}") from None
     finally:

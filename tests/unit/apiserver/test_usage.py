@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any
 
@@ -38,6 +37,18 @@ def test_cpu_is_the_difference_of_two_counters() -> None:
     assert figures.node == Use(2_000_000_000, 2 << 20)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        *(f"node_cpu_usage_seconds_total {value} 5000" for value in ("NaN", "+Inf", "-1", "1e300", "much")),
+        "node_cpu_usage_seconds_total 1 99999999999999999999",
+        'container_cpu_usage_seconds_total{pod="p"} 1 5000',
+    ],
+)
+def test_an_invalid_line_is_skipped(line):
+    assert read(f"{line}\nnode_memory_working_set_bytes 7 5000\n", 1.0) == (1.0, {}, {("", "", ""): 7}, {})
+
+
 def test_a_container_that_started_anew_has_no_figures_yet() -> None:
     figures = between(sample(5.0, 10, 100), sample(10.0, 1, 110))
     assert ("n", "p", "c") not in figures.used
@@ -67,12 +78,12 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
     assert found["here"].used["n", "p", "c"].cpu == 500_000_000
     assert asked == [1000.0, 1001.0]
     now += 9
-    assert figures.of(nodes)["here"].seconds == 1
+    assert figures.of(nodes)["here"].window() == (1000, 1001)
     now += 6
-    assert figures.of(nodes)["here"].seconds == 15
+    assert figures.of(nodes)["here"].window() == (1001, 1016)
     assert len(asked) == 3
     now += 3600
-    assert figures.of(nodes)["here"].seconds == 1, "an average over an hour says nothing of now"
+    assert figures.of(nodes)["here"].window() == (4616, 4617), "an average over an hour says nothing of now"
     down.add("here")
     now += 11
     assert figures.of(nodes) == {}
@@ -134,12 +145,20 @@ def test_a_node_that_did_not_respond_delays_no_further_request(monkeypatch):
     assert list(figures.of(nodes)) == ["n"]
 
 
-def test_the_timestamp_of_metrics_is_that_of_their_sample(monkeypatch):
-    """The autoscaler ignores what was measured before a pod was Ready."""
-    figures = between(sample(5.0, 10, 100, measured=1000), sample(15.0, 15, 120, measured=1010))
+def test_timestamp_and_window_are_those_of_the_nodes_readings():
+    """The autoscaler ignores what was measured before a pod was Ready, and a kubelet's readings are seconds old."""
+    figures = between(sample(31.0, 10, 100, measured=20), sample(50.0, 15, 120, measured=35))
     node = {"metadata": {"name": "n"}, "status": {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}}}
-    server = SimpleNamespace(usage=SimpleNamespace(of=lambda _: {"n": figures}))
-    monkeypatch.setattr(metrics, "time", SimpleNamespace(monotonic=lambda: 55.0))
-    monkeypatch.setattr(metrics.clock, "now", lambda: datetime(2026, 1, 2, 3, 4, 50, 500_000, tzinfo=UTC))
-    [shown] = metrics._nodes(server, [node])
-    assert (shown["timestamp"], shown["window"]) == ("2026-01-02T03:04:10Z", "10s")
+    status = {"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]}
+    pods = [
+        {"metadata": {"namespace": "n", "name": name}, "spec": {"nodeName": "n"}, "status": status} for name in "pq"
+    ]
+    server = SimpleNamespace(
+        usage=SimpleNamespace(of=lambda _: {"n": figures}),
+        local=SimpleNamespace(request=lambda *_, **__: {"items": [node]}),
+    )
+    shown = [*metrics._nodes(server, [node]), *metrics._pods(server, pods)]
+    assert [(each["metadata"]["name"], each["timestamp"], each["window"]) for each in shown] == [
+        ("n", "1970-01-01T00:00:35Z", "15s"),
+        ("p", "1970-01-01T00:00:35Z", "15s"),
+    ]

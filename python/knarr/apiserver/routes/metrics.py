@@ -5,13 +5,12 @@ The gateway does not call these routes while an APIService assigns the group to 
 
 from __future__ import annotations
 
-import time
-from collections.abc import Iterator, Mapping
-from datetime import timedelta
+from collections.abc import Iterator
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer, wants_table
-from knarr.apiserver.usage import Figures, Use, hollow, is_hollow
+from knarr.apiserver.usage import Figures, Use, Window, hollow, is_hollow
 from knarr.codec import Quantity
 from knarr.errors import StatusError
 from knarr.kits import clock
@@ -73,7 +72,7 @@ def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
             total = Use(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
             yield _shown(each) | {"usage": _usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _shown(each, used[name]) | {"usage": _usage(use)}
+            yield _shown(each, used[name].window()) | {"usage": _usage(use)}
 
 
 def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
@@ -87,8 +86,8 @@ def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
         if is_hollow(on):
             containers = [{"name": one["name"], "usage": _usage(hollow(each))} for one in each["spec"]["containers"]]
             yield _shown(each) | {"containers": containers}
-        elif found := _containers(each, used):
-            yield _shown(each, used[on["metadata"]["name"]]) | {"containers": found}
+        elif (figures := used.get(on["metadata"]["name"])) and (found := _measured(each, figures)):
+            yield found
 
 
 def _named(server: ApiServer, names: set[str]) -> list[Object]:
@@ -99,14 +98,16 @@ def _named(server: ApiServer, names: set[str]) -> list[Object]:
     return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
-def _containers(pod: Object, used: Mapping[str, Figures]) -> list[Object]:
-    """The usage of each running container; empty if one of them has no metrics yet."""
-    figures = used.get(pod["spec"]["nodeName"])
+def _measured(pod: Object, figures: Figures) -> Object | None:
+    """The metrics of its running containers; None if one of them has none yet."""
     metadata, status = pod["metadata"], pod["status"]
     states = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
     running = [state["name"] for state in states if "running" in (state.get("state") or {})]
-    uses = [figures and figures.used.get((metadata["namespace"], metadata["name"], name)) for name in running]
-    return [{"name": name, "usage": _usage(use)} for name, use in zip(running, uses, strict=True) if use and all(uses)]
+    keys = [(metadata["namespace"], metadata["name"], name) for name in running]
+    if not keys or any(key not in figures.used for key in keys):
+        return None
+    containers = [{"name": key[2], "usage": _usage(figures.used[key])} for key in keys]
+    return _shown(pod, figures.window(keys)) | {"containers": containers}
 
 
 def _runs(pod: Object) -> bool:
@@ -117,11 +118,11 @@ def _usage(use: Use) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
-def _shown(of: Object, figures: Figures | None = None) -> Object:
-    """The metadata of its metrics. Those of a hollow node have no figures, and are of this moment."""
+def _shown(of: Object, window: Window | None = None) -> Object:
+    """The metadata of its metrics. Those of a hollow node have no window, and are of this moment."""
     now, known = clock.now(), of["metadata"]
-    age, seconds = (time.monotonic() - figures.at, figures.seconds) if figures else (0.0, 0.0)
-    measured = (now - timedelta(seconds=age)).strftime(_TIME)
+    end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
+    measured = end.strftime(_TIME)
     metadata = {key: known[key] for key in ("name", "namespace") if key in known}
     metadata["creationTimestamp"] = now.strftime(_TIME)
     if known.get("labels"):
