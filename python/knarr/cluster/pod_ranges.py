@@ -74,7 +74,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", ANOTHER)
-        # The server has reserved a Node's part only if it was within a known range. Another could be assigned again.
+        # Earlier releases reserved a Node's part only within a known range. Another could be assigned again.
         for own in (own for own in _ranges_of(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):

@@ -201,8 +201,12 @@ impl Behavior for Nodes {
             return Ok(claims);
         };
         // Ignore ranges of another address family and invalid ones, because they are not from this cluster's network.
-        let is_ours = |one: &Cidr| networks.iter().any(|all| one.overlaps(*all));
-        for one in asked.iter().filter_map(|text| Cidr::parse(text)).filter(is_ours) {
+        for one in asked.iter().filter_map(|text| Cidr::parse(text)) {
+            if !networks.iter().any(|all| one.overlaps(*all)) {
+                // Never rejected, but reserved if possible: its network may be added later.
+                claims.take.extend((one.prefix == size && !one.is_taken(cluster)).then(|| one.key()));
+                continue;
+            }
             let refused = if one.prefix != size {
                 Some(format!("provided range is not of the size that a node is given, /{size}"))
             } else {
@@ -319,6 +323,17 @@ mod tests {
             held.reads.store(0, Ordering::Relaxed);
             assert!(held.keys.insert(offer(&master, &held, &number.to_string())));
             assert!(held.reads.load(Ordering::Relaxed) < 30);
+        }
+    }
+
+    #[test]
+    fn a_range_outside_the_networks_is_accepted_and_reserved_if_it_is_free() {
+        let held = Held { keys: BTreeSet::from([format!("{PREFIX}172.16.1.0/24")]), ..Held::default() };
+        for (range, is_reserved) in [("172.16.0.0/24", true), ("172.16.1.0/24", false), ("172.17.0.0/16", false)] {
+            let mut node = value!({ "metadata": { "name": "n" }, "spec": { "podCIDR": range } });
+            let claims = master(24).allocate(&held, &mut node, None, "").expect("no refusal");
+            let taken: Vec<_> = claims.take.into_iter().collect();
+            assert_eq!(taken, Vec::from_iter(is_reserved.then(|| format!("{PREFIX}{range}"))));
         }
     }
 
