@@ -16,6 +16,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
+      - run: rustup toolchain install
       - run: sh deploy/package.sh --optimize
       - uses: actions/upload-artifact@v6
         with:

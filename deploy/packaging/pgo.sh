@@ -30,7 +30,8 @@ record_profile() {
 
 # check_profile TARGET: the compiler silently ignores a profile whose symbols are not those of the build
 check_profile() {
-    "$LLVM_PROFDATA" show --all-functions "$profile" | grep -o '_ZN11knarr_value.*17h[0-9a-f]*E' >"$work/symbols"
-    grep -qF -f "$work/symbols" "${CARGO_TARGET_DIR:-target}/$1"/optimized/deps/libknarr_value-*.rlib ||
+    legacy='_ZN11knarr_value.*17h[0-9a-f]*E' v0='_R[0-9A-Za-z_]*11knarr_value[0-9A-Za-z_]*' # rustc's two forms of symbols
+    "$LLVM_PROFDATA" show --all-functions "$profile" | grep -oE "$legacy|$v0" >"$work/symbols" &&
+        grep -qF -f "$work/symbols" "${CARGO_TARGET_DIR:-target}/$1"/optimized/deps/libknarr_value-*.rlib ||
         fail "the profile does not match the build" "build without --optimize"
 }
