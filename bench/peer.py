@@ -96,17 +96,19 @@ class Peer(Side):
         for process in reversed(self.processes.values()):
             process.kill()
             process.wait()
+        for path, value in self.sysctls.items():
+            path.write_text(value)
         if (self.folder / "node").exists():
             from knarr.agent import remove_node
 
-            asyncio.run(self._remove_sandboxes())
-            remove_node(str(self.folder / "node"), None, NODE)
-            mounts = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
-            for mount in reversed(mounts):
-                if Path(mount).is_relative_to(self.folder):
-                    subprocess.run(["umount", mount], check=True)
-        for path, value in self.sysctls.items():
-            path.write_text(value)
+            try:
+                asyncio.run(self._remove_sandboxes())
+            finally:
+                remove_node(str(self.folder / "node"), None, NODE)
+                mounts = [line.split()[1] for line in Path("/proc/self/mounts").read_text().splitlines()]
+                for mount in reversed(mounts):
+                    if Path(mount).is_relative_to(self.folder):
+                        subprocess.run(["umount", mount], check=True)
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def serving(self) -> list[int]:
