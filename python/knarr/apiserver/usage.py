@@ -35,6 +35,7 @@ MEMORY: Final = "knarr.dev/memory"
 _HOLLOW: Final = {CPU: "1m", MEMORY: "8Mi"}
 _FRESH: Final = 10.0  # metrics may be this many seconds old
 _RECENT: Final = 60.0  # the CPU average may cover this many seconds
+_WINDOW_MAX: Final = 86400.0  # seconds; readings that are further apart are from a clock that was set
 _APART: Final = 1.0  # seconds between two samples if there is no earlier one to compare with
 _TIMEOUT: Final = 5.0  # seconds
 _AT_ONCE: Final = 32  # nodes
@@ -118,7 +119,7 @@ def between(before: Sample, after: Sample) -> Figures:
     for who, cpu in after.cpu.items():
         spent = cpu - before.cpu.get(who, float("inf"))
         seconds = after.measured[who] - before.measured.get(who, float("inf"))
-        if spent >= 0 and seconds > 0 and who in after.memory:
+        if spent >= 0 and 0 < seconds < _WINDOW_MAX and who in after.memory:
             used[who] = Use(int(spent / seconds * 1e9), int(after.memory[who]))
             windows[who] = Window(before.measured[who], after.measured[who])
     return Figures(used, windows)

@@ -31,6 +31,10 @@ def test_cpu_is_divided_by_the_time_between_the_nodes_own_readings() -> None:
     assert between(first, sample(6.0, 10, 100, measured=1000)).used == {}
 
 
+def test_readings_from_before_and_after_the_clock_was_set_give_no_figures():
+    assert between(sample(5.0, 10, 100, measured=1), sample(6.0, 15, 120, measured=9e10)).used == {}
+
+
 def test_cpu_is_the_difference_of_two_counters() -> None:
     figures = between(sample(5.0, 10, 100), sample(10.0, 12.5, 110))
     assert figures.used["n", "p", "c"] == Use(500_000_000, 1 << 20)
