@@ -136,7 +136,7 @@ class Cluster:
 
     def add_nodes(self, count: int, *, cpu: int | str = 8, memory: str = "32Gi", pods: int = 110) -> list[str]:
         """Add nodes on which pods become Ready without running anything. Returns their names once they accept pods,
-        or at once if the controller node-lifecycle does not run. Raises ApiError, TimeoutError."""
+        or at once if the controller node_lifecycle does not run. Raises ApiError, TimeoutError."""
         from knarr.load.nodes import HollowNodes
 
         if self._nodes is None:
