@@ -108,6 +108,12 @@ class Config:
     logs_store: str = ""
     logs_forward: tuple[str, ...] = ()
     dns_stub_domains: tuple[str, ...] = ()
+    volumes_dir: str | None = None
+    store_quota: str = ""
+    snapshot_s3_endpoint: str = ""
+    snapshot_s3_region: str = ""
+    snapshot_s3_credentials: str | None = None
+    snapshot_s3_ca: str | None = None
     security_files: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     config_file: str = dataclasses.field(default="", compare=False, repr=False)
     file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)

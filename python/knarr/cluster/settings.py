@@ -102,7 +102,16 @@ HOST = (
         "How long a node may be silent before it counts as lost.  [default: 50]",
     ),
     Setting("scheduler-config", "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]"),
-    Setting("snapshot-dir", "path", "DIR", "Where backups are kept.  [default: backups in the data directory]"),
+    Setting(
+        "snapshot-dir",
+        "path",
+        "DIR",
+        "Where backups are kept: a directory, or s3://BUCKET/PREFIX.  [default: backups in the data directory]",
+    ),
+    Setting("snapshot-s3-endpoint", "text", "URL", "The S3 server of an s3:// URL.  [default: that of AWS]"),
+    Setting("snapshot-s3-region", "text", "REGION", "The region of its bucket.  [default: us-east-1]"),
+    Setting("snapshot-s3-credentials", "path", "FILE", "The keys for it, in the format of AWS's credentials file."),
+    Setting("snapshot-s3-ca", "path", "FILE", "The CA of its certificate.  [default: the host's CAs]"),
     Setting("snapshot-schedule-cron", "text", "SCHEDULE", "When to make backups, or none.  [default: 0 */12 * * *]"),
     Setting("snapshot-retention", "number", "COUNT", "How many backups this master keeps.  [default: 5]"),
     *SECURITY,
@@ -120,6 +129,7 @@ HOST = (
         "Keep the data in this etcd; several members are separated by commas.  [default: an embedded store]",
     ),
     *STORE_ACCESS,
+    Setting("store-quota", "text", "QUANTITY", "The most data in the store.  [default: by the masters' memory]"),
     Setting(
         "encryption-provider-config",
         "path",
@@ -144,6 +154,7 @@ HOST = (
         "When the node evicts pods, such as 'memory.available<500Mi,nodefs.available<5%'.",
         separator="<",
     ),
+    Setting("volumes-dir", "path", "DIR", "Where local volumes are kept.  [default: volumes in the data directory]"),
     Setting("resolv-conf", "path", "FILE", "The resolver configuration for pods.  [default: the host's]"),
     Setting(
         "dns-stub-domains",
@@ -192,6 +203,7 @@ def kept_fields(joined: bool) -> tuple[str, ...]:
     return (
         *host,
         "encryption_provider_config",
+        "volumes_dir",
         *(SHARED if joined else ("cluster_cidr", "node_cidr_mask_size", "service_cidr")),
     )
 
