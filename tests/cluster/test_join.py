@@ -208,7 +208,8 @@ def test_a_host_of_another_cluster_keeps_what_it_has(master: Cluster, tmp_path: 
         assert (other.data_dir / "config.json").read_bytes() == before
         # nor does a host whose settings are lost
         assert other.down().code == 0
-        (other.data_dir / "config.json").unlink()
+        for name in ("config.json", "config.copy"):
+            (other.data_dir / name).unlink()
         done = join(master, other.data_dir, "node-9", "127.77.0.69")
         assert done.code == 1 and "config.json is gone" in done.err.splitlines()[0], done
         assert os.path.exists(other.data_dir / "store") and (other.data_dir / "pki" / "ca.key").exists()

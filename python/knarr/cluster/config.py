@@ -1,7 +1,8 @@
 """The settings of one host of a cluster.
 
 The settings are saved in `config.json` in the data directory. So each role can be started with just `knarr ROLE
---data-dir D`, and a second `knarr up` needs no flags to start the same cluster again.
+--data-dir D`, and a second `knarr up` needs no flags to start the same cluster again. If that file is lost, its copy
+`config.copy` is read instead.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import os
 import secrets
 import socket
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -41,7 +43,8 @@ class Config:
 
     The last fields record where the values came from. config_file: the file of the last start, or "". file_fields: the
     fields that it set. overridden: its values that a flag has replaced, as FIELD=JSON. node_ip_detected:
-    whether nobody gave the address.
+    whether nobody gave the address. previous_service_cidr: None, unless service_cidr has changed and the server has yet
+    to compare it with the store; then the value before, or "" if that was lost. See service_range.py.
     """
 
     data_dir: str
@@ -119,6 +122,7 @@ class Config:
     file_fields: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     overridden: tuple[str, ...] = dataclasses.field(default=(), compare=False, repr=False)
     node_ip_detected: bool = dataclasses.field(default=False, compare=False, repr=False)
+    previous_service_cidr: str | None = dataclasses.field(default=None, compare=False, repr=False)
 
     @property
     def master(self) -> bool:
@@ -210,7 +214,9 @@ class Config:
 
     def save(self) -> None:
         """Save the settings in the data directory."""
-        write_private(self.paths.config, json.dumps({"format": FORMAT, **dataclasses.asdict(self)}, indent=1).encode())
+        content = json.dumps({"format": FORMAT, **dataclasses.asdict(self)}, indent=1).encode()
+        for path in (self.paths.config, self.paths.config_copy):
+            write_private(path, content)
 
 
 DEFAULTS = {field.name: field.default for field in dataclasses.fields(Config)}
@@ -248,6 +254,7 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     directory = resolved(data_dir)
     values: dict[str, Any] = remembered(directory)
     stores.refuse_move(directory, values, given)
+    saved_service_cidr = values.get("service_cidr", DEFAULTS["service_cidr"]) if values else ""
     if "file_fields" in given:
         forget_file_values(values, given["file_fields"])
     if given.get("node_ip") is not None:
@@ -272,7 +279,11 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     if values.get("store"):
         values.setdefault("store_cluster", secrets.token_hex(8))
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
-    return checked(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+    config = checked(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+    is_changed = config.service_cidr != saved_service_cidr and config.previous_service_cidr is None
+    if is_changed and os.path.exists(config.paths.store):
+        return dataclasses.replace(config, previous_service_cidr=saved_service_cidr)
+    return config
 
 
 def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
@@ -317,7 +328,13 @@ def load(data_dir: str | None) -> Config:
 
 
 def remembered(directory: str) -> dict[str, Any]:
-    path = Paths(Path(directory)).config
+    """The saved settings by field; none if the directory holds no cluster. Raises Refusal."""
+    paths = Paths(Path(directory))
+    return read_saved(paths.config) or read_saved(paths.config_copy)
+
+
+def read_saved(path: Path) -> dict[str, Any]:
+    directory = path.parent
     try:
         values = json.loads(path.read_bytes())
     except FileNotFoundError:
@@ -349,7 +366,11 @@ def remembered(directory: str) -> dict[str, Any]:
 
 
 def damaged(path: Path, why: str) -> Refusal:
-    return Refusal(f"{path} is damaged: {why}", "delete that file and run `knarr up` with the flags again")
+    copy, hint = Paths(path.parent).config_copy, "delete that file and run `knarr up` with all its flags again"
+    with suppress(Refusal):
+        if path != copy and read_saved(copy):
+            hint = f"delete that file and run `knarr up`: {copy.name} has the same settings"
+    return Refusal(f"{path} is damaged: {why}", hint)
 
 
 def bracketed(address: str) -> str:

@@ -17,6 +17,11 @@ class Paths:
         return self.data_dir / "config.json"
 
     @property
+    def config_copy(self) -> Path:
+        """A copy of `config`, which is read if that is missing."""
+        return self.data_dir / "config.copy"
+
+    @property
     def store(self) -> Path:
         return self.data_dir / "store"
 

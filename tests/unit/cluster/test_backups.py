@@ -128,7 +128,9 @@ def test_a_restore_overwrites_no_data(config: Config, tmp_path: Path) -> None:
     with pytest.raises(Refusal, match="holds a cluster") as raised:
         restore(file, config.paths.data_dir)
     assert raised.value.hint.startswith("first copy the snapshot out")
-    restore(file, tmp_path / "new").paths.config.unlink()
+    paths = restore(file, tmp_path / "new").paths
+    paths.config.unlink()
+    paths.config_copy.unlink()
     with pytest.raises(Refusal, match="store holds data"):
         restore(file, tmp_path / "new")
 

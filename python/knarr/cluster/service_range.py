@@ -1,0 +1,43 @@
+"""Refuses a new `service-cidr` that differs from the stored ServiceCIDR `kubernetes`.
+
+The settings are saved before the store is open. So `settle` marks a changed value, and the server confirms it or takes
+it back. An unchanged value is never refused: earlier releases let a cluster run with a different one.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING, Final
+
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.local import Local
+
+ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
+
+
+def confirm(local: Local, config: Config) -> bool:
+    """Returns False if the store cannot tell yet; then call it again later. Raises Refusal, OSError."""
+    previous = config.previous_service_cidr
+    if previous is None:
+        return True
+    try:
+        # any revision will do, so that the read never waits for a majority of the masters
+        stored = local.request("get", *ADDRESS, query={"resourceVersion": "0"})["spec"]["cidrs"][0]
+    except StatusError as error:
+        if error.code in (404, 503):
+            return False
+        raise
+    is_accepted = config.service_cidr in (stored, previous)
+    kept = config.service_cidr if is_accepted else previous or stored
+    dataclasses.replace(config, service_cidr=kept, previous_service_cidr=None).save()
+    if is_accepted:
+        return True
+    hint = "to get more addresses, add a ServiceCIDR" if previous else "give the other flags of the first start too"
+    raise Refusal(
+        f"--service-cidr {config.service_cidr} differs from this cluster's range of Services, {stored}",
+        f"start with --service-cidr {stored}; {hint}",
+    )
