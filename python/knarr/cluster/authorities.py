@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
@@ -16,12 +17,12 @@ from cryptography.x509.oid import NameOID
 
 from knarr.cluster import raft_ca
 from knarr.cluster.config import write_private
+from knarr.cluster.cures import for_file
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import certificate_of, pem_of
+from knarr.kits.certificates import CLOCK_SKEW, certificate_of, pem_of
 
 AUTHORITY_DAYS = 3650
 P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
-PUT_BACK = "restore it, or delete the cluster with `knarr down --purge` and start again"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,25 @@ class Derived:
 
 
 def _is_same(one: x509.Certificate, other: x509.Certificate) -> bool:
-    return one.public_key() == other.public_key() and one.not_valid_after_utc == other.not_valid_after_utc
+    return covers(one, other) and covers(other, one)
+
+
+def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
+    """Whether a CA has the key of another, and is valid whenever that is."""
+    begins, ends = one.not_valid_before_utc, one.not_valid_after_utc
+    is_as_long = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends
+    return is_as_long and one.public_key() == other.public_key()
+
+
+def extended(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+    """A CA with the same name and key that is also valid now. All that the earlier one signed stays valid."""
+    now = datetime.datetime.now(datetime.UTC)
+    if authority.not_valid_before_utc <= now < authority.not_valid_after_utc:
+        return authority
+    name = str(authority.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
+    not_before = min(authority.not_valid_before_utc, now - CLOCK_SKEW)
+    not_after = max(authority.not_valid_after_utc, now + datetime.timedelta(days=AUTHORITY_DAYS))
+    return self_signed(name, key, not_before, not_after)
 
 
 # Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
@@ -125,16 +144,23 @@ def signed_authority(
 
 def read_certificate(path: Path) -> x509.Certificate:
     try:
-        return x509.load_pem_x509_certificate(path.read_bytes())
+        return x509.load_pem_x509_certificate(_content(path))
     except ValueError:
-        raise Refusal(f"{path} is damaged: it contains no certificate", PUT_BACK) from None
+        raise Refusal(f"{path} is damaged: it contains no certificate", for_file(path)) from None
 
 
 def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
     try:
-        key = serialization.load_pem_private_key(path.read_bytes(), None)
-    except ValueError:
+        key = serialization.load_pem_private_key(_content(path), None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise Refusal(f"{path} is damaged: it contains no ECDSA key", PUT_BACK)
+        raise Refusal(f"{path} is damaged: it contains no ECDSA key", for_file(path))
     return key
+
+
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        raise Refusal(f"{path} is missing", for_file(path)) from None

@@ -13,6 +13,7 @@ from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.config import Config
+from knarr.cluster.cures import JOIN_AGAIN as JOIN_AGAIN
 from knarr.cluster.masters import known
 from knarr.cluster.refusal import Refusal
 
@@ -20,10 +21,6 @@ T = TypeVar("T")
 SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
 REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
-JOIN_AGAIN = (
-    "delete its data with `knarr reset`; a node can instead join again with the command that"
-    " `knarr token create --print-join-command` prints"
-)
 
 
 def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
@@ -77,7 +74,7 @@ def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
     try:
         yield
     except Unauthorized:
-        raise Refusal(f"{what}: {REJECTED}", JOIN_AGAIN) from None
+        raise Refusal(f"{what}: {REJECTED}", f"{JOIN_AGAIN}. For a master, add --master to both") from None
     except ApiError as error:
         raise Refusal(f"{what}: {error.message}", hint) from None
 

@@ -203,7 +203,7 @@ def apply(pki: Path, is_master: bool) -> Rotation | None:
         return None  # the caller reports that
     if is_master and _unlisted(pki, state):
         return None  # somebody has put other keys there
-    write_changed(pki / "ca.crt", "".join(state.authorities))
+    write_changed(pki / "ca.crt", bundle_of(pki, state))
     if is_master:
         write_changed(pki / "sa.pub", "".join(state.token_keys))
         unsealed = _unsealed(read_key(pki / "ca.key"), state)
@@ -211,6 +211,20 @@ def apply(pki: Path, is_master: bool) -> Rotation | None:
             if file in unsealed and load_pem_private_key(unsealed[file].encode(), None).public_key() == listed[0]:
                 write_changed(pki / file, unsealed[file])
     return state
+
+
+def bundle_of(pki: Path, state: Rotation) -> str:
+    """The CAs of a state (PEM). One whose dates this host has extended stays as it is."""
+    present = []
+    with suppress(FileNotFoundError, ValueError):
+        present = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
+
+    def kept(block: str) -> str:
+        listed = certificate_of(block)
+        longer = (each for each in present if authorities.covers(each, listed) and not authorities.covers(listed, each))
+        return next(map(pem_of, longer), block)
+
+    return "".join(map(kept, state.authorities))
 
 
 def _unsealed(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:

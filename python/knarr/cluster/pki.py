@@ -25,22 +25,23 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from knarr.cluster import keyring, kubeconfig, raft_ca
-from knarr.cluster.authorities import AUTHORITY_DAYS, FRONT_PROXY, PUT_BACK, RAFT
+from knarr.cluster import credentials, keyring, kubeconfig, raft_ca
+from knarr.cluster.authorities import AUTHORITY_DAYS, FRONT_PROXY, RAFT, extended
 from knarr.cluster.authorities import read_certificate as read_certificate
 from knarr.cluster.authorities import read_key as read_key
 from knarr.cluster.authorities import self_signed as self_signed
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.cures import RENEW, for_file
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import (
     CLOCK_SKEW,
     LEAF_DAYS,
     Leaf,
-    authority_of,
     general_names,
     host_of,
     is_issued_by,
     make_key,
+    pem_of,
     pem_of_key,
     pem_of_public_key,
     sign,
@@ -50,6 +51,8 @@ from knarr.kits.paths import make_directory
 JOINED = "joined"  # a master's file with the `host` of its certificates
 # What programs outside of knarr verify, which may know only an earlier CA.
 WITH_CHAIN = ("apiserver", "kubelet", "kubelet-client")
+# Entries of a data directory that are written only after the CA and the token key.
+SIGNS_OF_A_CLUSTER = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
 
 
 def leaves(config: Config) -> list[Leaf]:
@@ -103,6 +106,7 @@ def ensure(config: Config, anew: bool = False) -> None:
     make_directory(folder, 0o700)
     rotation = keyring.apply(folder, config.master)
     if not config.master:
+        credentials.check_node_files(config)
         if rotation is not None:
             keyring.attach_chain(folder / "kubelet.crt", rotation)
         kubeconfig.write_all(config)
@@ -130,25 +134,10 @@ def ensure(config: Config, anew: bool = False) -> None:
 
 def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     certificate, key = folder / "ca.crt", folder / "ca.key"
-    if certificate.exists() and key.exists():
-        read_certificate(certificate)
-        try:
-            found = authority_of(certificate.read_text(errors="replace"), found_key := read_key(key))
-        except ValueError:
-            raise Refusal(f"{key} is not the key of {certificate}", PUT_BACK) from None
-        now = datetime.datetime.now(datetime.UTC)
-        if found.not_valid_before_utc > now:
-            raise Refusal(
-                f"{certificate} is not valid before {found.not_valid_before_utc:%Y-%m-%d %H:%M}, but this machine's"
-                f" clock says {now:%Y-%m-%d %H:%M}",
-                "set the clock; if it was wrong when the cluster was created, run `knarr down --purge` and start again",
-            )
-        if found.not_valid_after_utc <= now:
-            raise Refusal(f"{certificate} expired on {found.not_valid_after_utc:%Y-%m-%d}", PUT_BACK)
-        return found, found_key
     if certificate.exists() or key.exists():
-        missing = key if certificate.exists() else certificate
-        raise Refusal(f"{missing} is missing, but the matching file exists", PUT_BACK)
+        found, found_key = credentials.signing_authority(folder)
+        credentials.check_dates(certificate, found, RENEW)
+        return found, found_key
     refuse_beginning_anew(folder, certificate)
     made_key = make_key()
     now = datetime.datetime.now(datetime.UTC)
@@ -156,6 +145,15 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
     write_private(key, pem_of_key(made_key))
     write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
     return made, made_key
+
+
+def extend_authority(folder: Path) -> None:
+    """Make a master's CA valid at the present time, as after a first start with a wrong clock. Raises Refusal."""
+    authority, key = credentials.signing_authority(folder)
+    if (longer := extended(authority, key)) != authority:
+        trusted = x509.load_pem_x509_certificates(credentials.bundle(folder).encode())
+        text = "".join(pem_of(longer if each == authority else each) for each in trusted)
+        write_private(folder / "ca.crt", text.encode())
 
 
 def ensure_front_proxy(
@@ -172,9 +170,9 @@ def ensure_front_proxy(
 
 
 def refuse_beginning_anew(folder: Path, missing: Path) -> None:
-    """If there is already data, a new CA would invalidate everything that was issued. Raises Refusal."""
-    if (folder.parent / "store").exists():
-        raise Refusal(f"{missing} is missing", PUT_BACK)
+    """If this host had a cluster, a new CA would invalidate everything that was issued. Raises Refusal."""
+    if any((folder.parent / name).exists() for name in SIGNS_OF_A_CLUSTER):
+        raise Refusal(f"{missing} is missing", for_file(missing))
 
 
 def ensure_token_key(folder: Path) -> None:

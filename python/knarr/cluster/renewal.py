@@ -12,12 +12,12 @@ from pathlib import Path
 
 from knarr.cluster import pki
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.health import JOIN_AGAIN, call, failing_as
+from knarr.cluster.credentials import NODE_FILES as NODE_FILES
+from knarr.cluster.cures import JOIN_AGAIN
+from knarr.cluster.health import call, failing_as
 from knarr.cluster.prepare import alone
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import LEAF_DAYS, host_of, is_issued_by, request
-
-NODE_FILES = ("agent", "kubelet", "proxy")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +46,7 @@ def renew(config: Config, due: bool) -> list[str]:
     before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
     with alone(config.paths.data_dir):
         if config.master:
+            pki.extend_authority(config.paths.pki)
             pki.ensure(config, anew=not due)
         elif not due or is_due(config):
             ask_cluster(config)
@@ -72,7 +73,7 @@ def ask_cluster(config: Config) -> None:
     folder: Path = config.paths.pki
     requests = {name: request(pki.read_key(folder / f"{name}.key")) for name in NODE_FILES}
     if pki.read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
-        raise Refusal("this node's certificate has expired", JOIN_AGAIN)
+        raise Refusal("this node's certificate has expired", f"set the clock if it is wrong; otherwise {JOIN_AGAIN}")
     with failing_as("the cluster refuses"):
         found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
     for name in NODE_FILES:

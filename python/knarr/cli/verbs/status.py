@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit_status, backup_status, encryption, lifecycle, login_status, security_status
+from knarr.cluster import audit_status, backup_status, encryption, login_status, security_status, status
 from knarr.cluster.config import load
 from knarr.cluster.group import would_hear
 from knarr.cluster.rotation_state import RETIRED
@@ -20,9 +20,9 @@ from knarr.cluster.rotation_state import RETIRED
 def command(data_dir: str | None, output: str | None) -> None:
     """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
     hint says what to do."""
-    found = lifecycle.status(load(data_dir))
+    found = status.status(load(data_dir))
     click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
-    problem = lifecycle.problem(found)
+    problem = status.problem(found)
     if problem is not None:
         raise problem
 

@@ -1,0 +1,66 @@
+"""Why this host last failed to start, saved for `knarr status`.
+
+The file has a message and a hint for each role that cannot start, or for `up` as a whole. An entry ends when its role
+starts. Nothing here raises OSError: a full disk must not hide the failure that is being reported.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.refusal import Refusal
+
+UP = "up"
+TAIL_BYTES = 1 << 16  # more than a backtrace
+# what Rust prints after the message of a panic or of a failed allocation
+BACKTRACE = re.compile(r"note: .*RUST_BACKTRACE|stack backtrace:|skipping backtrace printing|\s+\d+: |\s+at \S|\s*$")
+
+
+def saved_refusals(config: Config) -> dict[str, Refusal]:
+    """By role, or UP. Empty if the file is damaged."""
+    try:
+        entries = json.loads(_path(config).read_bytes())
+        return {name: Refusal(str(message), str(hint)) for name, (message, hint) in entries.items()}
+    except (OSError, ValueError, TypeError, AttributeError):
+        return {}
+
+
+def save_refusal(config: Config, name: str, refusal: Refusal) -> None:
+    """name: a role, or UP, whose refusal replaces all earlier ones."""
+    _write(config, ({} if name == UP else saved_refusals(config)) | {name: refusal})
+
+
+def forget_refusal(config: Config, name: str | None = None) -> None:
+    """Forget the refusal of one role or of UP; by default all, as after a repair."""
+    saved = saved_refusals(config)
+    if name is None or name in saved:
+        _write(config, {each: refusal for each, refusal in saved.items() if name not in (None, each)})
+
+
+def last_words(log: Path) -> str:
+    """The last line of a log that is not part of a Rust backtrace."""
+    try:
+        with log.open("rb") as file:
+            file.seek(max(0, os.fstat(file.fileno()).st_size - TAIL_BYTES))
+            lines = file.read().decode(errors="replace").splitlines()
+    except OSError:
+        lines = []
+    return next((line.strip() for line in reversed(lines) if not BACKTRACE.match(line)), "its log is empty")
+
+
+def _path(config: Config) -> Path:
+    return config.paths.run / "refusals.json"
+
+
+def _write(config: Config, refusals: dict[str, Refusal]) -> None:
+    with suppress(OSError):
+        if refusals:
+            entries = {name: [each.message, each.hint] for name, each in refusals.items()}
+            write_private(_path(config), json.dumps(entries).encode())
+        else:
+            _path(config).unlink(missing_ok=True)
