@@ -1,0 +1,63 @@
+"""Reads a hint as a person would: which steps it offers, in which order, and on what condition."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+PHYSICAL = {
+    "free space": r"\bfree (?:up |some |disk )*space|\bmake room\b",
+    "set the clock": r"\b(?:set|correct|check) (?:the|this host's|its) clock",
+}
+ONLY_LOOKS = ("status", "check", "why", "get", "describe", "logs", "member list", "keys status", "certs check")
+IF_LOST = re.compile(r"\b(?:if|unless)\b.*\b(?:lost|gone|for good|never|no other master|none of)\b", re.IGNORECASE)
+IF_COPY = re.compile(r"\bif\b.*\b(?:copy|clone)\b", re.IGNORECASE)
+EVERYWHERE = re.compile(r"\b(?:every|each|all) hosts?\b")
+ON_A_MASTER = re.compile(r"\bon (?:a|another|one|a working|any) master\b|\bon another\b", re.IGNORECASE)
+
+
+class Advice(NamedTuple):
+    """One step. words: of a command, without `knarr`, or a key of PHYSICAL. clause: the text around it."""
+
+    words: tuple[str, ...]
+    clause: str
+
+    @property
+    def physical(self) -> bool:
+        return self.words[0] in PHYSICAL
+
+    @property
+    def deletes_volumes(self) -> bool:
+        return self.words[0] in ("reset", "leave") or "--purge" in self.words
+
+    @property
+    def only_if_lost(self) -> bool:
+        return bool(IF_LOST.search(self.clause))
+
+
+def complaint(err: str) -> tuple[str, str]:
+    """The message and the hint in a command's error output."""
+    before, _, hint = err.rpartition("hint:") if "hint:" in err else (err, "", "")
+    lines = before.strip().splitlines()
+    return lines[-1].removeprefix("error: ") if lines else "", " ".join(hint.split())
+
+
+def advice(hint: str) -> list[Advice]:
+    """The steps that change something, in the order of the hint. Those for a clone are left out."""
+    found: list[Advice] = []
+    for clause in re.split(r"(?<!\.\.)[.;] (?=[^`]*(?:`[^`]*`[^`]*)*$)|, or (?=[^`]*(?:`[^`]*`[^`]*)*$)", hint):
+        if IF_COPY.search(clause):
+            continue
+        steps = [(match.start(), (name,)) for name, text in PHYSICAL.items() if (match := re.search(text, clause))]
+        for match in re.finditer(r"`knarr ([^`]+)`", clause):
+            if not match[1].startswith(ONLY_LOOKS) and "--help" not in match[1]:
+                steps.append((match.start(), _command(match[1].split(), hint)))
+        found += [Advice(words, clause) for _, words in sorted(steps) if all(words != each.words for each in found)]
+    return found
+
+
+def _command(words: list[str], hint: str) -> tuple[str, ...]:
+    """A hint may name `knarr join`, the command that prints it, or both. They are one step."""
+    if words[0] == "join" or "--print-join-command" in words:
+        return ("join", "--master") if "--master" in hint else ("join",)
+    return tuple(words)

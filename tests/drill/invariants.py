@@ -1,0 +1,78 @@
+"""What must hold after every step, as functions of what was observed. Nothing here touches a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+
+class Violation(Exception):
+    """invariant: volumes, writes, groups or health."""
+
+    def __init__(self, invariant: str, text: str) -> None:
+        super().__init__(f"{invariant}: {text}")
+        self.invariant = invariant
+
+
+class Group(NamedTuple):
+    """A group of masters. Later groups compare greater."""
+
+    founded: int
+    recoveries: int
+    id: str
+
+
+def check_volume(host: str, written: Mapping[str, str], found: Mapping[str, str] | None) -> None:
+    """Every file that was written is whole. The drill never confirms a deletion. found: None without a directory."""
+    if found is None:
+        raise Violation("volumes", f"the volume of {host} is gone")
+    if damaged := sorted(name for name, content in written.items() if found.get(name) != content):
+        raise Violation("volumes", f"{len(damaged)} files on {host} are missing or changed, such as {damaged[0]}")
+
+
+@dataclass
+class Writes:
+    """The acknowledged writes that must still exist: name to value."""
+
+    required: dict[str, str] = field(default_factory=dict)
+
+    def excuse(self, command: str, output: str, kept: Collection[str]) -> None:
+        """A restore or recovery succeeded. It may lose all but `kept`, if it said so."""
+        if "lost" not in output:
+            raise Violation("writes", f"`knarr {command}` did not say what is lost")
+        self.required = {name: value for name, value in self.required.items() if name in kept}
+
+    def check(self, master: str, found: Mapping[str, str]) -> None:
+        if gone := sorted(name for name, value in self.required.items() if found.get(name) != value):
+            raise Violation("writes", f"{master} lacks {len(gone)} acknowledged writes, such as {gone[0]}")
+
+
+@dataclass
+class Groups:
+    """The latest group that each host has recorded."""
+
+    latest: dict[str, Group] = field(default_factory=dict)
+
+    def check(self, host: str, recorded: Group | None) -> None:
+        """No host goes back to an earlier group. recorded: None if an accident took the record."""
+        if recorded is None:
+            return
+        if recorded < self.latest.get(host, recorded):
+            raise Violation("groups", f"{host} went back from {self.latest[host]} to {recorded}")
+        self.latest[host] = recorded
+
+
+def check_one_group(serving: Mapping[str, Group | None]) -> None:
+    """Masters that can reach each other serve the same group. serving: by master, for those that are ready."""
+    if len(set(serving.values())) > 1:
+        raise Violation("groups", f"the masters serve different groups: {dict(serving)}")
+
+
+def check_health(voters: Mapping[str, Collection[str]], recorded: Mapping[str, Group | None]) -> None:
+    """Each master has all masters as voters, and all hosts are in one group. voters: as each master lists them."""
+    for master, listed in voters.items():
+        if sorted(listed) != sorted(voters):
+            raise Violation("health", f"the voters are {sorted(listed)} on {master}")
+    if len(set(recorded.values())) > 1:
+        raise Violation("health", f"the hosts have recorded different groups: {dict(recorded)}")
