@@ -21,6 +21,7 @@ from typing import Any
 from knarr.kits.paths import short_id
 
 from .accidents import ACCIDENTS, sequence
+from .faults import FAULTS, faulty_copy
 from .options import HOSTS, Options
 
 HERE = Path(__file__).parent
@@ -60,7 +61,9 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--jobs", type=positive, default=2 * (os.cpu_count() or 1), help="clusters side by side")
     parser.add_argument("--runtime", choices=("cri", "hollow"), default="cri")
     parser.add_argument("--only", type=accidents, default=[], metavar="ACCIDENT,...")
-    parser.add_argument("--knarr", type=program, metavar="PROGRAM", help="test this program instead")
+    tested = parser.add_mutually_exclusive_group()
+    tested.add_argument("--knarr", type=program, metavar="PROGRAM", help="test this program instead")
+    tested.add_argument("--fault", choices=FAULTS, help="test a copy of knarr that has this fault")
     parser.add_argument("--verbose", action="store_true", help="also print the transcripts of sequences that pass")
     return parser.parse_args()
 
@@ -133,7 +136,7 @@ class Drill:
 
     def replay(self, seed: int) -> str:
         given = vars(self.arguments) | {"only": ",".join(self.options.only)}
-        flags = [f"--{name}={given[name]}" for name in ("runtime", "steps", "only", "knarr") if given[name]]
+        flags = [f"--{name}={given[name]}" for name in ("runtime", "steps", "only", "knarr", "fault") if given[name]]
         return shlex.join(["sh", "tests/drill.sh", f"--seed={seed}", "--sequences=1", *flags])
 
 
@@ -142,7 +145,11 @@ def main() -> int:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or each of the many commands would compile its modules
     folder = os.path.realpath(tempfile.mkdtemp(prefix="drill-"))
     knarr = arguments.knarr or str(Path(sys.executable).with_name("knarr"))
-    options = Options(folder, knarr, arguments.runtime, arguments.steps, arguments.only)
+    only = arguments.only
+    if arguments.fault:
+        os.environ["PYTHONPATH"] = str(faulty_copy(FAULTS[arguments.fault], Path(folder, "python")))
+        only = only or [FAULTS[arguments.fault].accident]
+    options = Options(folder, knarr, arguments.runtime, arguments.steps, only)
     subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", options.clock, HERE / "clock.c", "-ldl"], check=True)
     if options.runtime == "cri":
         subprocess.run([sys.executable, ROOT / "deploy/images/build.py", options.images], check=True)

@@ -8,10 +8,11 @@ from typing import NamedTuple
 PHYSICAL = {
     "free space": r"\bfree (?:up |some |disk )*space|\bmake room\b",
     "set the clock": r"\b(?:set|correct|check) (?:the|this host's|its) clock",
+    "delete the file": r"\bdelete that file\b",
 }
 ONLY_LOOKS = ("status", "check", "why", "get", "describe", "logs", "member list", "keys status", "certs check")
 IF_LOST = re.compile(r"\b(?:if|unless)\b.*\b(?:lost|gone|for good|never|no other master|none of)\b", re.IGNORECASE)
-IF_COPY = re.compile(r"\bif\b.*\b(?:copy|clone)\b", re.IGNORECASE)
+IF_MOVED = re.compile(r"\bif\b.*\b(?:addresses have changed|new addresses|have moved)\b", re.IGNORECASE)
 EVERYWHERE = re.compile(r"\b(?:every|each|all) hosts?\b")
 ON_A_MASTER = re.compile(r"\bon (?:a|another|one|a working|any) master\b|\bon another\b", re.IGNORECASE)
 
@@ -34,6 +35,17 @@ class Advice(NamedTuple):
     def only_if_lost(self) -> bool:
         return bool(IF_LOST.search(self.clause))
 
+    @property
+    def only_if_moved(self) -> bool:
+        return bool(IF_MOVED.search(self.clause))
+
+
+def from_help(text: str) -> Advice:
+    """The command that a help text describes, with its placeholders."""
+    usage, _, description = text.partition("\n")
+    words = [word.removesuffix("...") for word in usage.split()[2:] if not word.startswith("[")]
+    return Advice(tuple(words), " ".join(description.partition("Options:")[0].split()))
+
 
 def complaint(err: str) -> tuple[str, str]:
     """The message and the hint in a command's error output."""
@@ -43,14 +55,12 @@ def complaint(err: str) -> tuple[str, str]:
 
 
 def advice(hint: str) -> list[Advice]:
-    """The steps that change something, in the order of the hint. Those for a clone are left out."""
+    """The steps that change something, in the order of the hint."""
     found: list[Advice] = []
     for clause in re.split(r"(?<!\.\.)[.;] (?=[^`]*(?:`[^`]*`[^`]*)*$)|, or (?=[^`]*(?:`[^`]*`[^`]*)*$)", hint):
-        if IF_COPY.search(clause):
-            continue
         steps = [(match.start(), (name,)) for name, text in PHYSICAL.items() if (match := re.search(text, clause))]
         for match in re.finditer(r"`knarr ([^`]+)`", clause):
-            if not match[1].startswith(ONLY_LOOKS) and "--help" not in match[1]:
+            if not match[1].startswith(ONLY_LOOKS):
                 steps.append((match.start(), _command(match[1].split(), hint)))
         found += [Advice(words, clause) for _, words in sorted(steps) if all(words != each.words for each in found)]
     return found

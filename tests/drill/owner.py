@@ -10,11 +10,12 @@ import re
 import time
 from collections import Counter
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from clusters import Done
 from polling import DEADLINE_SECONDS
 
-from .hints import EVERYWHERE, ON_A_MASTER, Advice, advice, complaint
+from .hints import EVERYWHERE, ON_A_MASTER, Advice, advice, complaint, from_help
 from .host import Host
 from .invariants import Violation
 from .world import World, in_parallel
@@ -82,21 +83,20 @@ class Owner:
 
     def _choose(self, host: Host, done: Done) -> list[Advice]:
         """The first alternative in the hint that applies: the steps of one clause."""
-        anything_lost = any(each.lost for each in self.world.hosts)
-        steps = [
-            step
-            for step in advice(complaint(done.err)[1])
-            if (anything_lost or not step.only_if_lost) and self._is_possible(host, step)
-        ]
-        if not steps or self.tries[host, steps[0].words] >= TRIES_MAX:
-            steps = [step for step in steps if step.clause != steps[0].clause and not step.only_if_lost]
+        steps = [step for step in advice(complaint(done.err)[1]) if self._applies(host, step)]
         chosen = [step for step in steps if step.clause == steps[0].clause]
         if any(step.deletes_volumes for step in chosen):
             raise Violation("volumes", f"the hint on {host.name} leads to a deletion: {done.err.strip()}")
         return chosen if chosen and self.tries[host, chosen[0].words] < TRIES_MAX else []
 
-    def _is_possible(self, host: Host, step: Advice) -> bool:
-        """A person sees whether a disk is full or a clock is wrong."""
+    def _applies(self, host: Host, step: Advice) -> bool:
+        """Whether the step's condition holds. A person can see a full disk, a wrong clock and a new address."""
+        world = self.world
+        named = [each for each in world.hosts if each.name in step.words] or world.masters
+        if step.only_if_lost and not any(each.lost for each in named):
+            return False
+        if step.only_if_moved and sum(each.address != world.known_addresses.get(each) for each in world.masters) < 2:
+            return False
         if step.words == ("free space",):
             return host.disk_full
         if step.words == ("set the clock",):
@@ -106,24 +106,31 @@ class Owner:
     def _follow(self, host: Host, done: Done, steps: list[Advice]) -> bool:
         """Returns False if the first step has to wait for a master that works."""
         world = self.world
-        for step in steps:
+        for offered in steps:
+            step = from_help(world.must(host, *offered.words).out) if "--help" in offered.words else offered
             if step.physical:
-                self._by_hand(host, step)
+                self._by_hand(host, step, done.err)
                 continue
             places = self._places(host, step)
             commands = {place: self._filled(place, step, done.err) for place in places}
             if not commands or None in commands.values():
-                return step is not steps[0]
-            self.tries[host, step.words] += 1
+                return offered is not steps[0]
+            self.tries[host, offered.words] += 1
             in_parallel(lambda place, commands=commands: world.attempt(place, *commands[place]), places)
             if any(place in world.failed for place in places):
                 break
         return True
 
-    def _by_hand(self, host: Host, step: Advice) -> None:
+    def _by_hand(self, host: Host, step: Advice, said: str) -> None:
+        self.tries[host, step.words] += 1
         self.world.note(f"{host.name}: {step.words[0]}")
         if step.words == ("free space",):
             host.set_disk_full(False)
+        elif step.words == ("delete the file",):
+            named = re.findall(rf"{re.escape(str(host.data_dir))}/[\w./-]*\w", complaint(said)[0])
+            if not named:
+                raise Violation("health", f"the hint on {host.name} does not name the file: {said.strip()}")
+            Path(named[0]).unlink(missing_ok=True)
         else:
             for each in self.world.hosts:
                 each.set_clock(0)
@@ -139,7 +146,7 @@ class Owner:
         """The command with its placeholders filled in; None if that needs a working master, and there is none."""
         world = self.world
         if step.words[0] == "join":
-            return world.join_command(host, "--master" in step.words or host.master)
+            return world.join_command(host, "--master" in step.words)
         lost = [each.name for each in world.hosts if each.lost and each.name in said]
         values = {
             "ADDRESS": [host.address],

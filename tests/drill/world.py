@@ -63,6 +63,7 @@ class World:
         self.replicated: set[str] = set()  # the writes that all masters were seen to have
         self.backups: dict[str, set[str]] = {}  # the writes in each file, oldest file first
         self.failed: dict[Host, Done] = {}  # the failed commands whose hints the owner has yet to read
+        self.known_addresses: dict[Host, str] = {}  # as of when the cluster was last healthy
         self.transcript: list[str] = []
         self.began = time.monotonic()
         self._mount_failures: set[tuple[str, str]] = set()
@@ -88,7 +89,10 @@ class World:
         done = _run(command, environment, seconds, answer)
         said = done.err if words[0] in ("status", "token") else done.out + done.err
         lines = "".join(f"\n{'':9}{line}" for line in said.splitlines()[-12:])
-        self.note(f"{host.name}$ knarr {shlex.join(words)}  [{done.code}, {time.monotonic() - began:.1f} s]{lines}")
+        shown = ["join", *(["--master"] if "--master" in words else []), *words[1:3]] if words[0] == "join" else words
+        self.note(f"{host.name}$ knarr {shlex.join(shown)}  [{done.code}, {time.monotonic() - began:.1f} s]{lines}")
+        if "--help" in words:
+            return done
         if done.code == 0 and words[0] == "recover":
             self.writes.excuse("recover", said, self.replicated)
         if done.code == 0 and words[:2] == ("snapshot", "restore"):
@@ -141,12 +145,11 @@ class World:
 
     def write(self, master: Host, padding_bytes: int = 0) -> bool:
         """Create a ConfigMap through this master. Returns whether that was acknowledged."""
-        name, value = f"write-{next(self._numbers)}", secrets.token_hex(8)
+        name, value = f"write-{next(self._numbers)}-by-{master.name}", secrets.token_hex(8)
         body = {"metadata": {"name": name}, "data": {"value": value, "padding": "x" * padding_bytes}}
         acknowledged = master.request("POST", CONFIG_MAPS, body, seconds=3).code == 201
         if acknowledged:
             self.writes.required[name] = value
-            self.note(f"{master.name} acknowledges {name}")
         return acknowledged
 
     def write_anywhere(self) -> bool:
@@ -242,6 +245,7 @@ class World:
         for master in self.masters:
             self.writes.check(master.name, self._stored(master))
         self.replicated = set(self.writes.required)
+        self.known_addresses = {host: host.address for host in self.hosts}
         settle(self._check_pods)
         for host, volume in self.volumes.items():
             self.write_volume(host)
