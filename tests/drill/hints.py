@@ -13,6 +13,7 @@ PHYSICAL = {
 ONLY_LOOKS = ("status", "check", "why", "get", "describe", "logs", "member list", "keys status", "certs check")
 IF_LOST = re.compile(r"\b(?:if|unless)\b.*\b(?:lost|gone|for good|never|no other master|none of)\b", re.IGNORECASE)
 IF_MOVED = re.compile(r"\bif\b.*\b(?:addresses have changed|new addresses|have moved)\b", re.IGNORECASE)
+CLAUSE_END = re.compile(r"(?:[.;]|, or) (?=[^`]*(?:`[^`]*`[^`]*)*$)")  # outside of backticks
 EVERYWHERE = re.compile(r"\b(?:every|each|all) hosts?\b")
 ON_A_MASTER = re.compile(r"\bon (?:a|another|one|a working|any) master\b|\bon another\b", re.IGNORECASE)
 
@@ -56,14 +57,15 @@ def complaint(err: str) -> tuple[str, str]:
 
 def advice(hint: str) -> list[Advice]:
     """The steps that change something, in the order of the hint."""
-    found: list[Advice] = []
-    for clause in re.split(r"(?<!\.\.)[.;] (?=[^`]*(?:`[^`]*`[^`]*)*$)|, or (?=[^`]*(?:`[^`]*`[^`]*)*$)", hint):
+    found: dict[tuple[str, ...], Advice] = {}
+    for clause in CLAUSE_END.split(hint):
         steps = [(match.start(), (name,)) for name, text in PHYSICAL.items() if (match := re.search(text, clause))]
         for match in re.finditer(r"`knarr ([^`]+)`", clause):
             if not match[1].startswith(ONLY_LOOKS):
                 steps.append((match.start(), _command(match[1].split(), hint)))
-        found += [Advice(words, clause) for _, words in sorted(steps) if all(words != each.words for each in found)]
-    return found
+        for _, words in sorted(steps):
+            found.setdefault(words, Advice(words, clause))
+    return list(found.values())
 
 
 def _command(words: list[str], hint: str) -> tuple[str, ...]:
