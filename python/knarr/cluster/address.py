@@ -3,7 +3,19 @@
 from __future__ import annotations
 
 import errno
+import fcntl
+import ipaddress
+import os
+import re
 import socket
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+
+ELSEWHERE = ("192.0.2.1", "2001:db8::1")  # addresses for documentation, which only a default route leads to
+# The links of knarr, of other container networks and of virtual machines on this host.
+LOCAL_LINKS = re.compile(r"lo|br-[0-9a-f]{12}|(knarr|cni|docker|podman|virbr|lx[cd]br|flannel|cilium|kube-|weave).*")
+SIOCGIFFLAGS, SIOCGIFADDR, IFF_RUNNING = 0x8913, 0x8915, 0x40
 
 
 def source_address(host: str) -> str:
@@ -14,14 +26,38 @@ def source_address(host: str) -> str:
         return str(probe.getsockname()[0])
 
 
+def routed_address(hosts: Iterable[str] = ELSEWHERE) -> str | None:
+    """The local address of connections to the first of these hosts that has a route; by default, that of the default
+    route."""
+    for host in hosts:
+        with suppress(OSError, UnicodeError):
+            return source_address(host)
+    return None
+
+
+def link_addresses() -> list[str]:
+    """The first IPv4 address of each connected link that may lead to other hosts."""
+    found = []
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        for _, name in socket.if_nameindex():
+            if LOCAL_LINKS.fullmatch(name):
+                continue
+            request = struct.pack("40s", os.fsencode(name))  # struct ifreq of netdevice(7)
+            with suppress(OSError):  # the link has no address, or is gone
+                (flags,) = struct.unpack_from("H", fcntl.ioctl(probe, SIOCGIFFLAGS, request), 16)
+                own = ipaddress.IPv4Address(fcntl.ioctl(probe, SIOCGIFADDR, request)[20:24])
+                if flags & IFF_RUNNING and not own.is_link_local and not own.is_loopback:
+                    found.append(str(own))
+    return found
+
+
 def default_node_ip() -> str:
-    """The address from which this host sends, or loopback if it has no route out (in a separate network namespace)."""
-    for remote in ("192.0.2.1", "2001:db8::1"):
-        try:
-            return source_address(remote)
-        except OSError:
-            continue
-    return "127.0.0.1"
+    """The address of the default route, else that of the first link, else loopback."""
+    return routed_address() or next(iter(link_addresses()), "127.0.0.1")
+
+
+def is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address).is_loopback
 
 
 def is_local(address: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.cluster import masters
-from knarr.cluster.config import Config, load, remembered
+from knarr.cluster.config import load, remembered
 from knarr.cluster.paths import Paths
 
 JOIN_AGAIN = (
@@ -22,11 +22,6 @@ RESTORE = (
     " which also takes the cluster's objects back to that backup; volumes stay"
 )
 CLUSTER_KEYS = ("ca.crt", "ca.key", "sa.key")
-
-
-def for_rejection(config: Config) -> str:
-    """For a host whose certificate the cluster rejects."""
-    return JOIN_AS_MASTER if config.master else JOIN_AGAIN
 
 
 def for_file(path: Path) -> str:

@@ -20,6 +20,8 @@ from knarr.cluster.refusal import Refusal
 T = TypeVar("T")
 SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
+NO_NODE = "its Node does not exist"
+PRESSURES = ("DiskPressure", "MemoryPressure", "PIDPressure")
 REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
 
 
@@ -46,6 +48,10 @@ def with_master(
     urls = [f"https://{each}" for each in known(config)]
     if config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
+    return _with_first(config, urls, request, seconds)
+
+
+def _with_first(config: Config, urls: list[str], request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
     pki, user = config.paths.pki, "admin" if config.master else "agent"
     why = "" if urls else "this host knows no other master"
     for url in urls:
@@ -53,7 +59,7 @@ def with_master(
         try:
             ca, certificate, key = ((pki / name).read_bytes() for name in ("ca.crt", f"{user}.crt", f"{user}.key"))
             return send(Connection((url,), ca, certificate, key), request, timeout)
-        except (OSError, ConfigError, ConnectionFailed) as cause:
+        except (OSError, ValueError, ConfigError, ConnectionFailed) as cause:
             why = why or no_response(url, cause)
     raise Refusal(why, "see `knarr status`")
 
@@ -81,8 +87,18 @@ def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
 
 def probe(config: Config, path: str) -> tuple[bytes | None, str]:
     """The body of a GET response, or None and why it failed, on one line."""
+    return _probed(path, lambda: with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX))
+
+
+def probe_master(config: Config, address: str, path: str) -> tuple[bytes | None, str]:
+    """`probe` for the master at ADDRESS:PORT."""
+    urls = [f"https://{address}"]
+    return _probed(path, lambda: _with_first(config, urls, lambda http: http.request("GET", path), SECONDS_MAX))
+
+
+def _probed(path: str, request: Callable[[], bytes]) -> tuple[bytes | None, str]:
     try:
-        return with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX), ""
+        return request(), ""
     except Refusal as refusal:
         return None, refusal.message
     except Unauthorized:
@@ -103,7 +119,10 @@ def why_unavailable(config: Config, path: str) -> str:
 
 def node_conditions(config: Config) -> dict[str, dict[str, str]]:
     """The conditions of this host's Node, by type. If it cannot be read, Ready is Unknown and says why."""
-    body, failure = probe(config, f"/api/v1/nodes/{config.node_name}")
+    path = f"/api/v1/nodes/{config.node_name}"
+    body, failure = probe(config, path)
+    if failure.startswith(f"{path} returns 404"):
+        return {"Ready": {"status": "Unknown", "message": NO_NODE}}
     if body is None:
         return {"Ready": {"status": "Unknown", "message": failure}}
     return {each.get("type"): each for each in json.loads(body).get("status", {}).get("conditions") or []}
@@ -113,6 +132,11 @@ def why_not_ready(conditions: dict[str, dict[str, str]]) -> str:
     """Why a Node with these conditions is not Ready; "" if it is."""
     ready = conditions.get("Ready", {})
     return "" if ready.get("status") == "True" else ready.get("message") or "its agent has given no reason"
+
+
+def pressures(conditions: dict[str, dict[str, str]]) -> list[str]:
+    """The conditions that keep new pods off a node, and evict running ones."""
+    return [name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"]
 
 
 def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:

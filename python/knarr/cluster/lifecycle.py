@@ -17,9 +17,10 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import notify, stores, systemd
+from knarr.cluster import failures, notify, stores, systemd
 from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, load, remembered, write_private
+from knarr.cluster.failures import forget_refusal as forget_refusal
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.supervisor import (
@@ -117,8 +118,14 @@ def begin(config: Config) -> None:
     detached supervisor does not need them and should not load them."""
     from knarr.cluster.prepare import prepare
 
-    refuse_unfit(config, say_on_stderr)
-    prepare(config)
+    try:
+        refuse_unfit(config, say_on_stderr)
+        prepare(config)
+    except Refusal as refusal:
+        # a refusal of new flags says nothing about the saved cluster
+        if supervisor_of(config) is None and remembered(config.data_dir) and load(config.data_dir) == config:
+            failures.save_refusal(config, failures.UP, refusal)
+        raise
 
 
 def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:

@@ -7,12 +7,13 @@ from collections.abc import Callable
 from functools import partial
 
 from knarr.cluster.config import Config
-from knarr.cluster.health import JOIN_AGAIN, REJECTED, node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.cures import JOIN_AGAIN, JOIN_AS_MASTER
+from knarr.cluster.failures import last_words
+from knarr.cluster.health import REJECTED, node_conditions, why_not_ready, why_unavailable
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import containerd_of, read_state, role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
-from knarr.kits.logs import last_line
 from knarr.kits.process import Process
 
 STALL_SECONDS_MAX = 120.0  # for each step; more than the supervisor allows the server, so that its reason arrives first
@@ -44,8 +45,7 @@ def await_ready(
         nonlocal checked_at
         if cause := next(filter(None, map(starting, config.processes)), ""):
             if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # then the agent would wait for ever
-                if why_unavailable(config, "/readyz") == REJECTED:
-                    raise Refusal(REJECTED, JOIN_AGAIN)
+                _refuse_if_shut_out(config)
                 checked_at = time.monotonic()
             return cause
         return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
@@ -62,6 +62,19 @@ def await_ready(
     say(f"node {config.node_name} is Ready")
 
 
+def _refuse_if_shut_out(config: Config) -> None:
+    """Raises Refusal if this host's clock or certificates keep it from the masters. Its roles go on trying, and so
+    recover when the clock is set."""
+    if not (why := why_unavailable(config, "/readyz")):
+        return
+    from knarr.cluster import credentials, master_status  # most starts need no cryptography
+
+    if problem := master_status.clock_problem(config) or credentials.certificate_problem(config):
+        raise problem
+    if why == REJECTED:
+        raise Refusal(REJECTED, JOIN_AS_MASTER if config.master else JOIN_AGAIN)
+
+
 def _why_starting(config: Config, role: str) -> str:
     """What a role that does not serve yet is doing; "" if it serves."""
     entry = read_state(config).get("roles", {}).get(role)
@@ -69,4 +82,4 @@ def _why_starting(config: Config, role: str) -> str:
         return f"{role} has not been started yet"
     if entry.get("ready") and Process.from_json(entry):
         return ""
-    return f"{role} is starting: {last_line(config.paths.log(role))}"
+    return f"{role} is starting: {last_words(config.paths.log(role))}"

@@ -7,7 +7,6 @@ saved settings. So a role that restarts never sees a half-edited file.
 from __future__ import annotations
 
 import dataclasses
-import ipaddress
 import json
 import os
 import re
@@ -101,7 +100,7 @@ def configure(request: Requested, say: Say) -> Config:
         audit.check_log_path(config, before)
         if not config.master and config.node_name != before.node_name:
             message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
-            raise Refusal(message, "run `knarr leave`, then join again")
+            raise Refusal(message, f"leave it out, or use --node-name {before.node_name}")
     if "--server" in request.origins and not before.join:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     for name in settings.kept_fields(joined=bool(before.join)):
@@ -128,23 +127,28 @@ def preview(request: Requested, say: Say) -> Config:
 
 
 def with_current_address(config: Config, say: Say) -> Config:
-    """Detect the address again if it was not given and the host has lost it. Raises Refusal."""
-    if not config.node_ip_detected or address.is_local(config.node_ip):
+    """Detect the address again if it was not given, and the host has lost it or had only loopback. Raises Refusal."""
+    is_lost = not address.is_local(config.node_ip)
+    if not config.node_ip_detected or not (is_lost or address.is_loopback(config.node_ip)):
         return config
     lost = f"{config.node_ip} is not an address of this host any more"
-    known = masters.known(config)
-    if config.master and len(known) > 1 and not config.store:
-        raise Refusal(
-            f"{lost}, and the other masters know it by that address",
-            "restore the address, or replace this master; if it is the only one, name the new address with --node-ip",
-        )
-    try:
-        master_host = known[0].rpartition(":")[0].strip("[]")
-        current = address.default_node_ip() if config.master else address.source_address(master_host)
-    except OSError:
-        current = None
-    # The network may not be up yet. systemd retries a failed start, but a start on loopback would last.
-    if current is None or ipaddress.ip_address(current).is_loopback or (":" in current) != (":" in config.node_ip):
+    current = detected_address(config)
+    if current is None and is_lost:  # the network may not be up yet; systemd retries a failed start
         raise Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
-    say(f"warning: {lost}; using {current}")
+    if current is None:
+        return config
+    say(f"warning: {lost}; using {current}" if is_lost else f"this host has a network now; using {current}")
     return checked(dataclasses.replace(config, node_ip=current))
+
+
+def detected_address(config: Config) -> str | None:
+    """The address that this host would move to: the one towards other masters, else that of the default route, else
+    its only one. None if that is loopback or of another family."""
+    hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known(config)]
+    others = [host for host in hosts if not config.master or host != config.node_ip]
+    found = address.routed_address([*others, *address.ELSEWHERE])
+    if found is None and len(own := address.link_addresses()) == 1:
+        found = own[0]
+    if found is None or address.is_loopback(found) or (":" in found) != (":" in config.node_ip):
+        return None
+    return found

@@ -3,37 +3,52 @@
 from __future__ import annotations
 
 import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
-from knarr.cluster import audit_status, backup_status, encryption, health, login_status, rotation_state, security_status
+from knarr.cluster import (
+    address,
+    audit_status,
+    backup_status,
+    credentials,
+    cures,
+    encryption,
+    failures,
+    health,
+    login_status,
+    master_status,
+    pki,
+    rotation_state,
+    security_status,
+    startup,
+)
 from knarr.cluster.config import Config
-from knarr.cluster.health import JOIN_AGAIN, REJECTED, failing_tasks, get, node_conditions, why_not_ready
 from knarr.cluster.pod_ranges import shortage
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.renewal import listed
 from knarr.cluster.supervisor import called, containerd_of, read_state
 from knarr.kits.process import Process
+
+FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
+LOW_BYTES = 64 << 20  # with less, it is the likely cause if something fails: a segment of the store's log has this size
+START = "start it with `knarr up`"
 
 
 def status(config: Config) -> dict[str, Any]:
     """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
-    state = read_state(config)
-    named = state.get("roles", {})
-    entries = {"supervisor": state.get("supervisor"), **{role: named.get(role) for role in config.processes}}
-    roles = {}
-    for name, entry in entries.items():
-        verb = "up" if name == "supervisor" else name
-        process = Process.from_json(entry) or next(iter(called(verb, config.data_dir)), None)
-        roles[name] = described(process, entry.get("restarts", 0) if entry else 0)
-    if config.runtime == "cri" and config.cri is None:
-        roles["containerd"] = described(containerd_of(config), 0)
+    roles = _roles(config)
     readyz, why = health.probe(config, "/readyz")
     ready = readyz == b"ok"
-    members = json.loads(get(config, "/knarr/v1/members") or b"{}") if config.master else {}
-    conditions = node_conditions(config) if ready else {}
-    not_ready = why_not_ready(conditions) if ready else "the API server is not ready"
-    problems = {"reason": not_ready, "failingTasks": failing_tasks(conditions)}
-    node = {"name": config.node_name, "address": config.node_ip, "ready": not not_ready}
+    members = json.loads(health.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
+    conditions = health.node_conditions(config) if ready else {}
+    problems = {
+        "reason": health.why_not_ready(conditions) if ready else "the API server is not ready",
+        "failingTasks": health.failing_tasks(conditions),
+        "pressures": health.pressures(conditions),
+    }
+    node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
+    cause = next(filter(None, _causes(config, roles, ready)), None)
     return {
         "dataDir": config.data_dir,
         "server": config.server_url,
@@ -41,15 +56,18 @@ def status(config: Config) -> dict[str, Any]:
         "role": config.role,
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": ready,
-        **({"rejected": True} if why == REJECTED else {}),
+        **({"why": why} if why else {}),
+        **({"rejected": True} if why == health.REJECTED else {}),
+        **({"cause": {"message": cause.message, "hint": cause.hint}} if cause else {}),
         "roles": roles,
-        "certificates": {each.name: f"{each.expires:%Y-%m-%dT%H:%M:%SZ}" for each in listed(config)},
-        **({"keyRotation": rotation.stage} if (rotation := rotation_state.own(config.paths.pki)) else {}),
+        "certificates": _expiry_dates(config),
+        **({"keyRotation": rotation.stage} if (rotation := _rotation(config)) else {}),
         "members": members.get("members", []),
+        "masters": master_status.status(config, members.get("members", [])) if ready else [],
         "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
         "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
         "audit": audit_status.backends(config),
-        "encryption": json.loads(get(config, encryption.PATH) or b"{}") if config.master and ready else {},
+        "encryption": json.loads(health.get(config, encryption.PATH) or b"{}") if config.master and ready else {},
         "security": security_status.compare(config, members.get("members", [])),
         "login": login_status.status(config),
         "backups": backup_status.status(config),
@@ -59,39 +77,144 @@ def status(config: Config) -> dict[str, Any]:
 
 def problem(found: dict[str, Any]) -> Refusal | None:
     """The first problem in the result of `status`; it usually explains the others."""
-    down = [name for name, role in found["roles"].items() if not role["running"]]
-    logs = f"see {found['dataDir']}/logs"
-    if len(down) == len(found["roles"]):
-        return Refusal("nothing is running here", "start it with `knarr up`")
-    if found.get("rejected"):
-        return Refusal(REJECTED, JOIN_AGAIN)
-    if down:
-        return Refusal(f"{', '.join(down)} is not running", logs)
-    sick = [each for each in found["store"]["members"] if not each["healthy"]]
-    if sick:
-        return Refusal(f"etcd at {sick[0]['address']}: {sick[0]['problem']}", "see the logs of that etcd")
-    if found["members"] and found["cluster"]["standing"]["leader"] is None:
-        hint = "start the other masters. Only if they are lost for good: `knarr recover --force-new-cluster`"
-        return Refusal("no majority of the masters responds", hint)
-    if not found["ready"]:
-        return Refusal("the API server is not ready" if found["role"] == "master" else "no master responds", logs)
-    node = found["node"]
-    if not node["ready"]:
-        return Refusal(f"node {node['name']} is not Ready: {node['reason']}", f"kubectl describe node {node['name']}")
-    if "failingTasks" in node:
-        return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"{logs}/agent.log")
-    lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
-    if lost:
-        return Refusal(
-            f"{', '.join(lost)} does not respond", "start it, or remove it with `knarr member remove` if it is lost"
-        )
+    if "cause" in found:
+        return Refusal(**found["cause"])
     return (
-        security_status.problem(found["security"])
+        _process_problem(found)
+        or _api_problem(found)
+        or _node_problem(found)
+        or master_status.problem(found["masters"])
+        or _silent_members(found)
+        or security_status.problem(found["security"])
         or audit_status.problem(found["audit"])
         or encryption.status_problem(found["encryption"])
         or backup_status.problem(found["backups"])
         or login_status.problem(found["login"])
     )
+
+
+def _causes(config: Config, roles: dict[str, dict[str, Any]], ready: bool) -> Iterator[Refusal | None]:
+    """The problems that show as other failures, the most basic first."""
+    is_running = roles["supervisor"]["running"]
+    yield _address_problem(config, is_running)
+    yield _space_problem(config, FULL_BYTES if ready and all(role["running"] for role in roles.values()) else LOW_BYTES)
+    yield master_status.clock_problem(config)
+    yield credentials.certificate_problem(config)
+    yield _saved_refusal(config, is_running)
+    if is_running:
+        yield credentials.renewable_problem(config)
+
+
+def _address_problem(config: Config, is_running: bool) -> Refusal | None:
+    if address.is_local(config.node_ip):
+        return None
+    lost = f"{config.node_ip} is not an address of this host any more"
+    if not config.node_ip_detected:
+        hint = f"restore the address, or run {'`knarr down`, then ' * is_running}`knarr up --node-ip auto`"
+        return Refusal(f"{lost}; it was given with --node-ip, so knarr waits for it", hint)
+    current = startup.detected_address(config)
+    if current is None:
+        return Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
+    return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START)
+
+
+def _space_problem(config: Config, needed_bytes: int) -> Refusal | None:
+    for folder in (config.paths.data_dir, config.paths.store):
+        with suppress(OSError):
+            disk = os.statvfs(folder)
+            free = disk.f_frsize * (disk.f_bfree if os.geteuid() == 0 else disk.f_bavail)
+            has_no_inodes = disk.f_files and not disk.f_ffree
+            if has_no_inodes or (disk.f_blocks and free < needed_bytes):
+                left = "no inodes" if has_no_inodes else f"{free >> 20} MiB"
+                hint = f"free some space there, but keep every file in {config.paths.store} and {config.paths.pki}"
+                return Refusal(f"the disk of {folder} is full: it has {left} left", hint)
+    return None
+
+
+def _saved_refusal(config: Config, is_running: bool) -> Refusal | None:
+    saved = failures.saved_refusals(config)
+    name = next((each for each in (failures.UP, *config.processes) if each in saved), None)
+    if name is None:
+        return None
+    message, hint = saved[name].message, saved[name].hint
+    if is_running:
+        return Refusal(f"{name} cannot start: {message}", hint)
+    starts = any(command in hint for command in ("knarr up", "knarr join"))
+    return Refusal(f"the last start failed: {message}", hint if starts else f"{hint}; then {START}" if hint else START)
+
+
+def _process_problem(found: dict[str, Any]) -> Refusal | None:
+    down = [name for name, role in found["roles"].items() if not role["running"]]
+    if len(down) == len(found["roles"]):
+        return Refusal("nothing is running here", START)
+    if found.get("rejected"):
+        return Refusal(health.REJECTED, cures.JOIN_AS_MASTER if found["role"] == "master" else cures.JOIN_AGAIN)
+    if down:
+        hint = START if "supervisor" in down else f"see {found['dataDir']}/logs"
+        return Refusal(f"{', '.join(down)} is not running", hint)
+    return None
+
+
+def _api_problem(found: dict[str, Any]) -> Refusal | None:
+    for each in found["store"]["members"]:
+        if not each["healthy"]:
+            return Refusal(f"etcd at {each['address']}: {each['problem']}", "see the logs of that etcd")
+    standing = found["cluster"].get("standing", {})
+    if standing.get("removed"):
+        return Refusal("this master was removed from the cluster", f"to add it again, {cures.JOIN_AS_MASTER}")
+    if found["members"] and standing["leader"] is None:
+        hint = (
+            "start the other masters; if their addresses have changed, see `knarr member move --help`."
+            " Only if they are lost for good: `knarr recover --force-new-cluster`"
+        )
+        return Refusal("no majority of the masters responds", hint)
+    if found["ready"]:
+        return None
+    why = found.get("why", "/readyz is not ok")
+    if found["role"] == "master":
+        return Refusal(f"the API server is not ready: {why}", f"see {found['dataDir']}/logs/server.log")
+    hint = f"run `knarr status` on a master. If the masters have new addresses, {cures.JOIN_AGAIN}"
+    return Refusal(f"no master responds: {why}", hint)
+
+
+def _node_problem(found: dict[str, Any]) -> Refusal | None:
+    node, logs = found["node"], f"{found['dataDir']}/logs"
+    for name, role in found["roles"].items():
+        if "starting" in role:  # the Node may still be Ready from an earlier run
+            return Refusal(f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
+    describe = f"kubectl describe node {node['name']}"
+    if node.get("reason") == health.NO_NODE:
+        hint = "register it again with `knarr down`, then `knarr up`; volumes stay"
+        return Refusal(f"the Node {node['name']} was deleted", hint)
+    if not node["ready"]:
+        return Refusal(f"node {node['name']} is not Ready: {node['reason']}", describe)
+    if "pressures" in node:
+        hint = f"free some of that resource; the condition ends a few minutes later. See `{describe}`"
+        return Refusal(f"node {node['name']} has {' and '.join(node['pressures'])}, which keeps pods off it", hint)
+    if "failingTasks" in node:
+        return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"see {logs}/agent.log")
+    return None
+
+
+def _silent_members(found: dict[str, Any]) -> Refusal | None:
+    """Masters whose API responds, but from which this leader does not hear."""
+    lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
+    return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
+
+
+def _roles(config: Config) -> dict[str, dict[str, Any]]:
+    state = read_state(config)
+    supervisor = Process.from_json(state.get("supervisor")) or next(iter(called("up", config.data_dir)), None)
+    roles = {"supervisor": described(supervisor, 0)}
+    for name in config.processes:
+        entry = state.get("roles", {}).get(name, {})
+        recorded = Process.from_json(entry)
+        roles[name] = described(recorded or next(iter(called(name, config.data_dir)), None), entry.get("restarts", 0))
+        if recorded and not entry.get("ready"):
+            roles[name]["starting"] = failures.last_words(config.paths.log(name))
+    if config.runtime == "cri" and config.cri is None:
+        roles["containerd"] = described(containerd_of(config), 0)
+    return roles
 
 
 def described(process: Process | None, restarts: int) -> dict[str, Any]:
@@ -103,3 +226,19 @@ def described(process: Process | None, restarts: int) -> dict[str, Any]:
         "cpuSeconds": process.cpu_seconds() if process else 0.0,
         "restarts": restarts,
     }
+
+
+def _expiry_dates(config: Config) -> dict[str, str]:
+    """Of the certificates that can be read, the earliest first."""
+    dates = {}
+    for path in sorted(config.paths.pki.glob("*.crt")):
+        with suppress(Refusal, OSError):
+            dates[path.stem] = f"{pki.read_certificate(path).not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
+    return dict(sorted(dates.items(), key=lambda item: item[1]))
+
+
+def _rotation(config: Config) -> rotation_state.Rotation | None:
+    try:
+        return rotation_state.own(config.paths.pki)
+    except OSError:  # the check of the certificates reports it
+        return None

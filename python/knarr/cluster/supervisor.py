@@ -30,11 +30,12 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import notify, systemd
+from knarr.cluster import failures, notify, systemd
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.failures import last_words
 from knarr.cluster.refusal import Refusal
 from knarr.kits.deadline import Deadline
-from knarr.kits.logs import last_line, trim
+from knarr.kits.logs import trim
 from knarr.kits.paths import socket_dir
 from knarr.kits.process import Process, running
 
@@ -61,6 +62,7 @@ class Role:
     notify: int | None = None
     child: subprocess.Popen[bytes] | None = None
     ready: bool = False
+    refused: bool = False
     deadline: Deadline | None = None
     started_at: float = 0.0
     restart_at: float = 0.0
@@ -93,6 +95,7 @@ class Supervisor:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
         self.take_lock()
         self.watch_signals()
+        failures.forget_refusal(self.config, failures.UP)
         try:
             unit = systemd.unit_of(Process.of(os.getpid()))
             self.adopt(own_cgroup_only=unit is not None)
@@ -147,6 +150,7 @@ class Supervisor:
             if role.pidfd is None:
                 continue
             role.process, role.ready = process, True
+            failures.forget_refusal(self.config, name)
             role.restarts = int(state["roles"][name].get("restarts", 0))
             role.started_at = time.monotonic()
         # `knarr status` and `knarr down` find this supervisor in the file; if all roles were adopted, nothing else
@@ -204,7 +208,7 @@ class Supervisor:
         os.set_blocking(reader, False)
         role.process = Process.of(role.child.pid)
         role.pidfd = role.process.open() if role.process else None
-        role.notify, role.said, role.ready = reader, b"", False
+        role.notify, role.said, role.ready, role.refused = reader, b"", False, False
         role.started_at = time.monotonic()
         if not is_held:
             self.begin_deadline(role)
@@ -263,10 +267,11 @@ class Supervisor:
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
         log = self.config.paths.log(role.name)
-        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_line(log)}"
+        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log)}"
         if role.name == "server" and not self.announced:
-            raise Refusal(message, f"see {log}")
+            self.failed(role, Refusal(message, f"see {log}"))
         report(message)
+        failures.forget_refusal(self.config, role.name)  # it has come further than that
         self.begin_deadline(role)
 
     def renew(self) -> None:
@@ -330,30 +335,41 @@ class Supervisor:
         except ValueError:
             message = {}
         if message.get("refused"):
-            refusal = Refusal(message["refused"], message.get("hint", ""))
-            if not self.announced:
-                raise refusal
-            report(f"{role.name} cannot start: {refusal.message}")
+            role.refused = True
+            self.failed(role, Refusal(message["refused"], message.get("hint", "")))
+            report(f"{role.name} cannot start: {message['refused']}")
             return
         role.ready = bool(message.get("ready"))
+        if role.ready:
+            failures.forget_refusal(self.config, role.name)
         self.save_state()
+
+    def failed(self, role: Role, refusal: Refusal) -> None:
+        """Save why a role cannot start, for `knarr status`. Raises it if the user still waits for the first start."""
+        if not self.announced:
+            failures.forget_refusal(self.config)
+        failures.save_refusal(self.config, role.name, refusal)
+        if not self.announced:
+            raise refusal
 
     def ended(self, role: Role) -> None:
         """A role has ended by itself: restart it, with a delay that grows if this happens often."""
         self.hear(role)
+        has_crashed = not role.ready and not role.refused
         self.forget(role)
         if self.stopping:
             return
+        log = self.config.paths.log(role.name)
         if not self.announced and role.restarts + 1 >= START_TRIES_MAX:
-            log = self.config.paths.log(role.name)
-            raise Refusal(
-                f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_line(log)}", f"see {log}"
-            )
+            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log)}"
+            self.failed(role, Refusal(message, f"see {log}"))
+        elif self.announced and has_crashed:
+            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log)}", f"see {log}"))
         ran = time.monotonic() - role.started_at
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        report(f"{role.name} ended, restarting it (see {self.config.paths.log(role.name)})")
+        report(f"{role.name} ended, restarting it (see {log})")
 
     def forget(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
@@ -395,7 +411,7 @@ class Supervisor:
         report("the machine is shutting down, stopping the pods")
         agent.signal(SHUTDOWN_SIGNAL)
         if not agent.wait(SHUTDOWN_SECONDS_MAX):
-            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_line(self.config.paths.log('agent'))}")
+            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_words(self.config.paths.log('agent'))}")
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
@@ -433,7 +449,7 @@ def read_state(config: Config) -> dict[str, Any]:
     """The state file of the running or last supervisor; empty if that stopped properly."""
     try:
         state = json.loads(config.paths.state.read_bytes())
-    except (FileNotFoundError, ValueError):
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
         return {}
     roles = state.get("roles") if isinstance(state, dict) else None
     fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.cli.verbs import status
-from knarr.cluster import health, lifecycle, supervisor, systemd
+from knarr.cluster import failures, health, lifecycle, pki, supervisor, systemd
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import Supervisor
@@ -114,10 +114,45 @@ def test_status_reports_the_conditions_of_the_node(
     ]
     bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
     monkeypatch.setattr(health, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
+    pki.ensure(running.config)
     found = lifecycle.status(running.config)
     problem = lifecycle.problem(found)
     assert (problem and problem.message) == expected
     assert ("images: disk full" in status.text(found)) == (failing == "True")
+
+
+def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
+    running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refuse = """if [ -e $2/broken ]; then
+    echo '{"refused": "it was removed", "hint": "join"}' >/dev/fd/$KNARR_NOTIFY_FD; exit 1; fi"""
+    monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", f"{refuse}\n{ROLE}"])
+    pki.ensure(running.config)
+    (tmp_path / "broken").touch()
+    server = running.roles["server"]
+    server.process.end(10)
+    while server.restarts < 2:
+        running.turn()
+    problem = lifecycle.problem(lifecycle.status(running.config))
+    assert (problem.message, problem.hint) == ("server cannot start: it was removed", "join")
+    (tmp_path / "broken").unlink()
+    while not server.ready:
+        running.turn()
+    assert failures.saved_refusals(running.config) == {}
+
+
+@pytest.mark.parametrize(
+    "trace",
+    [
+        "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n",
+        "stack backtrace:\n   0: rust_begin_unwind\n             at ./src/x.rs:1:2\n"
+        "note: Some details are omitted, run with `RUST_BACKTRACE=full` for a verbose backtrace.\n",
+        "skipping backtrace printing to avoid potential recursion\n",
+    ],
+)
+def test_a_crash_is_reported_without_its_backtrace(tmp_path: Path, trace: str) -> None:
+    (tmp_path / "log").write_text(f"starting\nthe cause\n{trace}")
+    assert failures.last_words(tmp_path / "log") == "the cause"
 
 
 def test_a_wait_that_gives_up_names_its_cause() -> None:

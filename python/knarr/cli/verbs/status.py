@@ -37,7 +37,9 @@ def text(found: dict[str, Any]) -> str:
     lines += [
         "",
         f"server      {found['server']} ({'ready' if found['ready'] else 'not ready'})",
+        *([f"why         {found['why']}"] if "why" in found else []),
         *masters(found),
+        *(f"down        master {each['name']} at {each['address']}" for each in found["masters"] if each["problem"]),
         *store(found),
         *audit_status.lines(found["audit"]),
         *security_status.lines(found["security"]),

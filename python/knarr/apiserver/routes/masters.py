@@ -1,0 +1,40 @@
+"""/knarr/v1/masters: the masters that ought to be running, so that `knarr status` on any host can ask each of them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+READERS = {"system:masters", "system:nodes"}
+
+
+def listed(server: ApiServer, request: Request) -> Response:
+    """GET /knarr/v1/masters: the name and API address of each."""
+    if READERS.isdisjoint(request.user.groups):
+        raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
+    found = _with_nodes(server) if server.shares else {}  # etcd lists only the masters that run
+    for member in server.store.members()[1]:
+        host, _, port = member["address"].rpartition(":")
+        if port.isdigit():
+            found[member["name"]] = f"{host}:{int(port) - 1}"
+    return answer(request, {"masters": [{"name": name, "address": found[name]} for name in sorted(found)]})
+
+
+def _with_nodes(server: ApiServer) -> dict[str, str]:
+    """The masters that have a Node. Removing a host deletes that."""
+    query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
+    nodes: list[Object] = server.local.request("list", "", "v1", "nodes", query=query)["items"]
+    return {
+        node["metadata"]["name"]: f"[{host}]:{server.port}" if ":" in host else f"{host}:{server.port}"
+        for node in nodes
+        for host in internal_addresses(node)[:1]
+    }
+
+
+ROUTES = [Route("GET", "/knarr/v1/masters", listed, authorizes=True)]

@@ -1,0 +1,81 @@
+"""For `knarr status`: asks each master whether it serves, and what its clock says."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from knarr.client.kubeconfig import Connection
+from knarr.client.tunnel import server_time
+from knarr.cluster import health, masters
+from knarr.cluster.config import Config
+from knarr.cluster.group import api_address
+from knarr.cluster.refusal import Refusal
+
+PATH: Final = "/knarr/v1/masters"
+CLOCK_SECONDS_MAX: Final = 60.0  # as at a join
+CLOCK_RESPONSE_SECONDS_MAX: Final = 2.0
+SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
+
+
+def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, str]]:
+    """The name, address and problem of each master. members: used if the server is too old to list the masters."""
+    listed = json.loads(health.get(config, PATH) or b"{}").get("masters")
+    if listed is None:
+        listed = [
+            {"name": each["name"], "address": api_address(each["address"])} for each in members if len(members) > 1
+        ]
+
+    def asked(master: dict[str, str]) -> dict[str, str]:
+        is_own = config.master and master["name"] == config.node_name
+        return master | {"problem": "" if is_own else health.probe_master(config, master["address"], "/readyz")[1]}
+
+    with ThreadPoolExecutor(len(listed) or 1) as pool:
+        return list(pool.map(asked, listed))
+
+
+def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
+    down = [each for each in found if each["problem"]]
+    if not down:
+        return None
+    name = down[0]["name"]
+    return Refusal(
+        "; ".join(f"master {each['name']} is down: {each['problem']}" for each in down),
+        f"run `knarr status` on {name}. Only if it is lost for good: `knarr host remove {name}` on another master",
+    )
+
+
+def clock_problem(config: Config) -> Refusal | None:
+    """A difference between this host's clock and those of all other masters that respond. If one agrees, the others
+    report their own clocks."""
+    others = [each for each in masters.known(config) if not config.master or f"https://{each}" != config.server_url]
+
+    async def ask_all() -> list[float | None]:
+        return await asyncio.gather(*map(_seconds_ahead, others))
+
+    differences = [each for each in asyncio.run(ask_all()) if each is not None]
+    ahead = min(differences, key=abs, default=0.0)
+    if abs(ahead) <= CLOCK_SECONDS_MAX:
+        return None
+    how = f"{_duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
+    return Refusal(f"this host's clock is {how} that of the {'other ' * config.master}masters", SET_CLOCK)
+
+
+async def _seconds_ahead(address: str) -> float | None:
+    """With a wrong clock no certificate can be verified, so this sends no credentials and serves only a message."""
+    try:
+        theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
+    except (OSError, EOFError, ValueError):
+        return None
+    return time.time() - theirs.timestamp() if theirs else None
+
+
+def _duration(seconds: float) -> str:
+    for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} seconds"

@@ -1,0 +1,138 @@
+"""Goal: `knarr status` names a damaged file, a wrong clock, a lost address or a full disk, with a cure that deletes
+nothing. Method: the data directories of stopped hosts, damaged in one way each."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import os
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from knarr.cluster import address, credentials, failures, health, master_status, masters, pki, renewal, status
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.kits.certificates import is_issued_by, key_hash, pem_of
+
+DAY = datetime.timedelta(days=1)
+
+
+@pytest.fixture(autouse=True)
+def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def no_time(*_: object) -> None:
+        return None
+
+    monkeypatch.setattr(health, "probe", lambda *_: (None, "connection refused"))
+    monkeypatch.setattr(master_status, "server_time", no_time)
+
+
+@pytest.fixture
+def master(tmp_path: Path) -> Config:
+    config = Config(str(tmp_path / "master"), "m", "127.0.0.1", runtime="hollow")
+    pki.ensure(config)
+    config.save()
+    return config
+
+
+@pytest.fixture
+def node(master: Config, tmp_path: Path) -> Config:
+    config = dataclasses.replace(master, data_dir=str(tmp_path / "node"), role="node", join="127.0.0.1:1")
+    config.paths.pki.mkdir(parents=True)
+    for name in ("ca.crt", *(f"{each}.{suffix}" for each in credentials.NODE_FILES for suffix in ("crt", "key"))):
+        shutil.copy(master.paths.pki / name, config.paths.pki)
+    pki.ensure(config)
+    config.save()
+    return config
+
+
+def told(config: Config) -> str:
+    problem = status.problem(status.status(config))
+    assert problem is not None and not any(word in problem.hint for word in ("reset", "purge", "leave", "delete"))
+    return problem.text()
+
+
+def damage(path: Path, how: str) -> None:
+    if how == "missing":
+        path.unlink()
+    else:
+        path.write_bytes({"empty": b"", "cut": path.read_bytes()[:90], "binary": b"\xff\0" * 50}[how])
+
+
+@pytest.mark.parametrize("how", ["missing", "empty", "cut", "binary"])
+@pytest.mark.parametrize("name", ["ca.crt", "agent.crt", "agent.key", "proxy.key", "kubelet.crt"])
+def test_a_node_with_a_damaged_file_is_told_to_join_again(node: Config, name: str, how: str) -> None:
+    damage(node.paths.pki / name, how)
+    assert name in told(node) and "`knarr join` again" in told(node)
+    with pytest.raises(Refusal, match=name):
+        pki.ensure(node)
+
+
+@pytest.mark.parametrize("name", ["ca.crt", "ca.key", "sa.key"])
+def test_the_cure_for_a_damaged_key_depends_on_other_masters(master: Config, name: str) -> None:
+    damage(master.paths.pki / name, "cut")
+    assert name in told(master) and "knarr snapshot restore" in told(master)
+    masters.remember(master, ["127.0.0.2:1"])
+    assert "knarr join --master" in told(master)
+
+
+def test_what_a_start_mends_is_no_certificate_problem(master: Config) -> None:
+    damage(master.paths.pki / "apiserver.crt", "empty")
+    assert credentials.certificate_problem(master) is None and "nothing is running" in told(master)
+    assert credentials.renewable_problem(master).hint == "run `knarr certs renew`"
+    renewal.renew(master, due=False)
+    assert credentials.renewable_problem(master) is None
+
+
+def test_a_master_without_keys_and_store_makes_no_new_ca(master: Config) -> None:
+    shutil.rmtree(master.paths.pki)
+    with pytest.raises(Refusal, match=r"ca\.crt is missing"):
+        pki.ensure(master)
+    assert not any(master.paths.pki.iterdir())
+
+
+@pytest.mark.parametrize("days", [-20_000, 1])
+def test_a_renewal_extends_a_ca_that_was_made_under_a_wrong_clock(master: Config, days: int) -> None:
+    path, key = master.paths.pki / "ca.crt", pki.read_key(master.paths.pki / "ca.key")
+    made = datetime.datetime.now(datetime.UTC) + days * DAY
+    path.write_text(pem_of(pki.self_signed("kubernetes", key, made, made + 3650 * DAY)))
+    pinned, issued = key_hash(path.read_bytes()), pki.read_certificate(master.paths.pki / "admin.crt")
+    assert "clock" in told(master) and "knarr certs renew" in told(master)
+    renewal.renew(master, due=True)
+    assert credentials.certificate_problem(master) is None
+    assert key_hash(path.read_bytes()) == pinned and is_issued_by(issued, pki.read_certificate(path))
+
+
+def test_a_clock_that_differs_from_the_masters_is_named(node: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def server_time(*_: object) -> datetime.datetime:
+        return datetime.datetime.now(datetime.UTC) + 700 * DAY
+
+    monkeypatch.setattr(master_status, "server_time", server_time)
+    assert "clock is 700 days behind" in told(node)
+
+
+def test_a_given_address_that_is_gone_is_named(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(address, "is_local", lambda _: False)
+    assert "is not an address of this host any more" in told(master) and "--node-ip" in told(master)
+
+
+def test_a_full_disk_is_named(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    full = SimpleNamespace(f_frsize=4096, f_blocks=100, f_bfree=0, f_bavail=0, f_files=9, f_ffree=1)
+    monkeypatch.setattr(os, "statvfs", lambda _: full)
+    assert "is full" in told(master)
+
+
+def test_the_refusal_of_the_last_start_is_shown_until_it_is_forgotten(master: Config) -> None:
+    failures.save_refusal(master, "server", Refusal("this master has lost data", "run `knarr join --master`"))
+    assert told(master) == "error: the last start failed: this master has lost data\nhint: run `knarr join --master`"
+    failures.forget_refusal(master)
+    assert "nothing is running" in told(master)
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff", b"[1]", b'{"roles": {}, "supervisor": 3}', b'{"server": [1]}'])
+def test_damaged_records_are_ignored(master: Config, content: bytes) -> None:
+    master.paths.run.mkdir()
+    for name in ("run/state.json", "run/refusals.json", "masters.json", "backups.json", "pki/rotation.state"):
+        (master.paths.data_dir / name).write_bytes(content)
+    assert "nothing is running" in told(master)
