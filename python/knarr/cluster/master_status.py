@@ -26,9 +26,8 @@ def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, 
     """The name, address and problem of each master. members: used if the server is too old to list the masters."""
     listed = json.loads(health.get(config, PATH) or b"{}").get("masters")
     if listed is None:
-        listed = [
-            {"name": each["name"], "address": api_address(each["address"])} for each in members if len(members) > 1
-        ]
+        several = members if len(members) > 1 else ()
+        listed = [{"name": each["name"], "address": api_address(each["address"])} for each in several]
 
     def asked(master: dict[str, str]) -> dict[str, str]:
         is_own = config.master and master["name"] == config.node_name

@@ -10,6 +10,8 @@ poll(2).
 The roles survive the supervisor. If it is killed, the next `knarr up` finds them by the pid and start time in
 run/state.json, and watches them through pidfds as if they were its own children.
 
+When the host's address or clock changes (host_watch.py), all roles restart, and certificates are renewed.
+
 Pods survive the roles. Only when the machine shuts down is the agent first told to stop them.
 """
 
@@ -30,7 +32,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import failures, notify, systemd
+from knarr.cluster import failures, host_watch, notify, systemd
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.failures import last_words
 from knarr.cluster.refusal import Refusal
@@ -90,6 +92,8 @@ class Supervisor:
         self.renewal: subprocess.Popen[bytes] | None = None
         self.renewal_at = time.monotonic() + RENEWAL_SECONDS
         self.renewal_failures = 0
+        self.renews_when_ready = not config.master  # a master checks its certificates before it starts
+        self.clock_watch, self.address_watch = host_watch.ClockWatch(), host_watch.AddressWatch()
 
     def run(self) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
@@ -174,14 +178,55 @@ class Supervisor:
                 self.start(role)
         while server is not None and not server.ready and not self.stopping:
             self.turn()
-        if self.stopping:
+        self.announce()
+
+    def release(self) -> None:
+        """Let the held roles continue once the server serves. If it fails at a restart, they run without it."""
+        server = self.roles.get("server")
+        if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
             return
         self.holding = False
         for role in self.roles.values():
             if role.child is not None and role.child.stdin is not None:
                 role.child.stdin.close()
                 self.begin_deadline(role)
-        self.announce()
+
+    def follow_host(self) -> None:
+        """Restart the roles if the clock has jumped or the address has changed. That renews their tokens, Leases and
+        timers, and the server's start renews a master's certificates."""
+        jump = self.clock_watch.jump_seconds()
+        has_moved = self.follow_address()
+        if not jump and not has_moved:
+            return
+        if jump:
+            report(f"the clock has jumped by {jump:+.0f} s, restarting the roles")
+        self.stop_renewal()
+        self.stop_roles()
+        if jump and self.config.master:  # the server would refuse a CA that is not valid at the new time
+            self.renewal_at = 0.0
+            self.renew()
+            with suppress(subprocess.TimeoutExpired):
+                if self.renewal is not None:
+                    self.renewal.wait(RENEWAL_RETRY_SECONDS)
+        self.renews_when_ready = not self.config.master
+        self.holding = self.config.master
+        for role in self.roles.values():
+            role.backoff = BACKOFF_SECONDS_MIN
+            if not self.stopping:
+                self.start_again(role)
+
+    def follow_address(self) -> bool:
+        """Returns whether the settings have a new address."""
+        try:
+            if (node_ip := self.address_watch.new_address(self.config, time.monotonic())) is None:
+                return False
+            self.stop_renewal()  # it holds the directory's lock, and has the old address
+            before, self.config = self.config, host_watch.move(self.config, node_ip)
+        except (Refusal, OSError) as cause:
+            report(f"cannot move to a new address, and will try again: {cause}")
+            return False
+        report(f"the address has changed from {before.node_ip} to {node_ip}, restarting the roles")
+        return True
 
     def start(self, role: Role) -> None:
         paths = self.config.paths
@@ -250,6 +295,9 @@ class Supervisor:
                 self.hear(role)
             elif descriptor == role.pidfd:
                 self.ended(role)
+        if not self.stopping:
+            self.release()
+            self.follow_host()
         now = time.monotonic()
         for role in self.roles.values():
             if role.process is None and role.restart_at and role.restart_at <= now and not self.stopping:
@@ -303,10 +351,12 @@ class Supervisor:
             write_private(self.config.paths.renewal_failures, b"%d" % self.renewal_failures)
 
     def announce(self) -> None:
-        if not self.announced and all(role.ready for role in self.roles.values()):
+        if not all(role.ready for role in self.roles.values()):
+            return
+        if self.renews_when_ready:
+            self.renews_when_ready, self.renewal_at = False, time.monotonic()
+        if not self.announced:
             self.announced = True
-            if not self.config.master:  # a master has checked its certificates before it started
-                self.renewal_at = time.monotonic()
             self.on_ready()
 
     def milliseconds_to_next(self) -> float:
@@ -314,8 +364,7 @@ class Supervisor:
         times.append(self.renewal_at)
         if self.renewal is not None or not all(role.ready for role in self.roles.values()):
             times.append(time.monotonic() + 1.0)
-        # the logs are checked once a minute
-        return max(0.0, min([60.0, *(at - time.monotonic() for at in times)])) * 1000
+        return max(0.0, min([host_watch.LOOK_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
 
     def hear(self, role: Role) -> None:
         """Read the report of a starting role."""
@@ -383,21 +432,29 @@ class Supervisor:
         role.ready = False
 
     def stop(self) -> None:
-        """Stop the roles, the server last, because the others still send it requests when they stop."""
+        """Stop everything but the pods."""
         self.stopping = True
-        if self.renewal is not None:
-            self.renewal.kill()
-            self.renewal.wait()
+        self.stop_renewal()
         self.stop_pods_at_shutdown()
-        for name, role in reversed(self.roles.items()):
-            if role.process is not None:
-                role.process.end(STOP_SECONDS_MAX[name])
-                self.forget(role)
+        self.stop_roles()
         self.config.paths.renewal_failures.unlink(missing_ok=True)
         self.config.paths.state.unlink(missing_ok=True)
         if self.lock is not None:
             os.close(self.lock)
             self.lock = None
+
+    def stop_roles(self) -> None:
+        """The server last, because the others still send it requests when they stop."""
+        for name, role in reversed(self.roles.items()):
+            if role.process is not None:
+                role.process.end(STOP_SECONDS_MAX[name])
+                self.forget(role)
+
+    def stop_renewal(self) -> None:
+        if self.renewal is not None:
+            self.renewal.kill()
+            self.renewal.wait()
+            self.renewal = None
 
     def stop_pods_at_shutdown(self) -> None:
         """If the machine shuts down, let the agent stop its pods while the server still runs."""

@@ -269,11 +269,10 @@ def test_a_given_address_stays_until_detection_is_requested(machine: Machine) ->
     assert machine.start(node_ip="auto").node_ip == "192.168.1.11"
 
 
-def test_one_of_several_masters_does_not_change_its_address(machine: Machine) -> None:
+def test_one_of_several_masters_follows_its_address_too(machine: Machine) -> None:
     masters.remember(machine.start(), ["192.168.1.20:6443"])
     machine.address = "192.168.1.11"
-    with pytest.raises(Refusal, match="the other masters"):
-        machine.start()
+    assert machine.start().node_ip == "192.168.1.11"
 
 
 @pytest.mark.parametrize("change", [{"runtime": "docker"}, {"runtime": "hollow"}, {"cri": "/s"}, {"node_name": "b"}])

@@ -31,6 +31,7 @@ def selected(config: Config, starting: bool) -> dict[str, Check]:
     """The checks for these settings, by name. starting: leave out what the agent is about to ask its runtime anyway."""
     always: dict[str, Check] = {
         "system": kernel.system,
+        "address": network.node_address,
         "resolver": network.resolver,
         "proxy": network.proxy,
         "ports": ports.listening,

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from knarr.agent import AgentConfig
+from knarr.cluster import address
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
@@ -18,6 +19,23 @@ from knarr.network.routes import PROTOCOL, TUNNEL
 OWN_LINKS = (AgentConfig.bridge, LINK, TUNNEL)
 LEFTOVER_LINKS = ("cni0", "flannel.1", "kube-bridge", "cilium_host", "vxlan.calico", "weave")
 DEFAULT_ROUTE_BITS_MAX = 7  # VPNs replace the default route with a few short prefixes, such as 0.0.0.0/1
+
+
+def node_address(config: Config, _host: Host) -> Iterator[Result]:
+    """Whether detection had a clear choice."""
+    if not config.node_ip_detected or config.join or address.routed_address() or not address.is_local(config.node_ip):
+        return
+    found = address.link_addresses()
+    if address.is_loopback(config.node_ip):
+        yield warning(
+            f"this host has no network and uses {config.node_ip}, where pods and other hosts cannot reach the API",
+            "connect a network, or name an address with --node-ip",
+        )
+    elif len(found) > 1:
+        yield warning(
+            f"this host has no default route and several addresses ({', '.join(found)}), and uses {config.node_ip}",
+            "name the one that other hosts can reach with --node-ip",
+        )
 
 
 def routes(config: Config, _host: Host) -> Iterator[Result]:
@@ -78,11 +96,11 @@ def proxy(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def bypasses_proxy(text: str) -> bool:
-    address = ipaddress.ip_address(text)
+    own = ipaddress.ip_address(text)
     for entry in (os.environ.get("NO_PROXY") or os.environ.get("no_proxy") or "").split(","):
         try:
-            if entry.strip() == "*" or address in ipaddress.ip_network(entry.strip(), strict=False):
+            if entry.strip() == "*" or own in ipaddress.ip_network(entry.strip(), strict=False):
                 return True
         except ValueError:  # a name
             continue
-    return address.is_loopback
+    return own.is_loopback
