@@ -84,7 +84,7 @@ def check_raft_ca(master: Cluster, directory: Path) -> None:
     assert raft_port.accepts(address, config.paths.pki / "raft.crt")
 
 
-@pytest.mark.parametrize("commit", ["7eed594", "5ec7ced"])
+@pytest.mark.parametrize("commit", ["7eed594", "5ec7ced", "6b337259"])
 def test_a_data_directory_opens_whole(commit: str, tmp_path: Path) -> None:
     unpack(commit, tmp_path, "embedded")
     master = master_in(tmp_path / "embedded")
@@ -94,8 +94,9 @@ def test_a_data_directory_opens_whole(commit: str, tmp_path: Path) -> None:
         check_raft_ca(master, tmp_path)
 
 
-def test_a_snapshot_file_is_restored_whole(tmp_path: Path) -> None:
-    unpack("5ec7ced", tmp_path, "snapshot")
+@pytest.mark.parametrize("commit", ["5ec7ced", "6b337259"])
+def test_a_snapshot_file_is_restored_whole(commit: str, tmp_path: Path) -> None:
+    unpack(commit, tmp_path, "snapshot")
     master = master_in(tmp_path / "data")
     flags = ("--node-name", master.node, "--node-ip", ADDRESS, "--port", str(master.port), "--runtime", "hollow")
     done = run(KNARR, "snapshot", "restore", tmp_path / "snapshot", "--data-dir", master.data_dir, *flags)
@@ -117,8 +118,9 @@ def load_keys(server: Etcd, file: Path) -> int:
     return int(response["header"]["revision"])
 
 
-def test_an_etcd_prefix_opens_whole(tmp_path: Path) -> None:
-    unpack("5ec7ced", tmp_path, "etcd")
+@pytest.mark.parametrize("commit", ["5ec7ced", "6b337259"])
+def test_an_etcd_prefix_opens_whole(commit: str, tmp_path: Path) -> None:
+    unpack(commit, tmp_path, "etcd")
     master = master_in(tmp_path / "etcd")
     with etcd(tmp_path / "server") as server:
         loaded = load_keys(server, tmp_path / "etcd-keys.json")

@@ -66,6 +66,9 @@ def populated(program: Path, data_dir: Path, *flags: str) -> Cluster:
         create_objects(master)
         web = "/apis/apps/v1/namespaces/shop/deployments/web"
         eventually(lambda: get(master, web)["status"].get("readyReplicas") == 2, WAIT_SECONDS)
+        quotas = "/api/v1/resourcequotas"  # the server writes their status later
+        if any(each["name"] == "resourcequotas" for _, each in resources(master)):
+            eventually(lambda: all(each["status"] for each in get(master, quotas)["items"]), WAIT_SECONDS)
     finally:
         command(program, "down", "--data-dir", data_dir)
     forever = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2000, 9999))
