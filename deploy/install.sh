@@ -55,6 +55,8 @@ install_wheel() {
     # The first call skips a wheel whose version is installed, although it may be another build.
     { pip_install "$1" && { ! wheel_is_installed || pip_install --force-reinstall --no-deps "$1"; }; } ||
         fail "pip could not install $package" "its dependencies come from PyPI, or from PIP_INDEX_URL or PIP_FIND_LINKS"
+    # A mirror may lack it, and most hosts do not need it.
+    pip_install "${1}[s3]" || say "warning: backups to S3 will not work, because pip could not install obstore"
     mkdir -p "${COMMAND%/*}" "${UNIT%/*}"
     ln -sf $VENV/bin/knarr $COMMAND
     sed "s|/usr/bin/knarr|$COMMAND|g" $VENV/lib/python*/site-packages/knarr/cluster/knarr.service >$UNIT

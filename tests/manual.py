@@ -27,7 +27,7 @@ def blocks(page: str, language: str) -> list[str]:
 
 def files(page: str) -> dict[str, str]:
     """The YAML examples that begin with their path, by the file's name."""
-    return {re.findall(r"# /etc/knarr/(\S+)", block)[0]: block for block in blocks(page, "yaml")}
+    return {path[1]: block for block in blocks(page, "yaml") if (path := re.search(r"# /etc/knarr/(\S+)", block))}
 
 
 def shell(script: str, directory: Path, **environment: str | os.PathLike[str]) -> Done:

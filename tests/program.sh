@@ -13,6 +13,8 @@
 #       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
 #   helm, traefik, argocd, redis-server
 #       the programs of tests/clients.sh; only from conda-forge
+#   weed
+#       SeaweedFS, an S3 server; only from conda-forge: its releases are not versions of a Go module
 #   prometheus
 #       only from conda-forge: Debian's build has no discovery in Kubernetes
 #   promtool
@@ -51,6 +53,7 @@ csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registra
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
 traefik | redis-server | prometheus) conda_package=$name ;;
+weed) conda_package=seaweedfs ;;
 promtool) debian_package=prometheus ;;
 *) usage_error tests/program.sh "unknown program $name" ;;
 esac
@@ -69,6 +72,7 @@ argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-3.7.1} ;;
 redis-server) project=$name version=${2:-8.8.0} ;;
 prometheus) project=$name version=${2:-2.34.0} ;;
+weed) project=seaweedfs version=${2:-4.18} ;;
 promtool) project=$name version=debian ;;
 *) project=kubernetes version=${2:-1.34.2} ;;
 esac

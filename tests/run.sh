@@ -110,6 +110,8 @@ prepare_cluster() {
     KUBE_SCHEDULER=$(sh tests/kube-scheduler.sh)
     export KUBECTL KUBE_SCHEDULER
     for name in victoria-logs fluentforward; do sh tests/program.sh $name >/dev/null; done
+    # Without micromamba, the tests of S3 are skipped.
+    ! command -v micromamba >/dev/null || sh tests/program.sh weed >/dev/null
 }
 # These tests mostly wait for other processes.
 cluster_tests() {

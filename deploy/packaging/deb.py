@@ -52,7 +52,8 @@ def install_packages(wheel: Wheel, site: Path, scratch: Path) -> None:
     """Unpack the wheel into `site`, and add the same versions of its dependencies for each Python."""
     shutil.unpack_archive(wheel.path, site, "zip")
     metadata = (site / f"knarr-{wheel.version}.dist-info" / "METADATA").read_text(encoding="utf-8")
-    requirements = "\n".join(re.findall(r"^Requires-Dist: (.+)$", metadata, re.MULTILINE))
+    # The package has no pip, so it includes the extras.
+    requirements = "\n".join(re.findall(r"^Requires-Dist: (.+?)(?: *; *extra == .+)?$", metadata, re.MULTILINE))
     target = f"{wheel.machine}-manylinux_2_{DEPENDENCIES_GLIBC_MINOR}"
     options = ["--quiet", "--only-binary=:all:", f"--python={sys.executable}", f"--python-platform={target}"]
     resolve = ["uv", "pip", "compile", *options, f"--python-version={PYTHON_VERSIONS[0]}"]

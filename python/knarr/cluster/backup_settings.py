@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 import shutil
 import time
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from knarr.cluster import backup_s3_settings
 from knarr.cluster.refusal import Refusal
 from knarr.kits import age_keys
 
@@ -23,7 +25,7 @@ STORE_RESERVE_BYTES: Final = 64 << 20
 
 def check(config: Config) -> None:
     """Raises Refusal for invalid flags."""
-    for field in ("snapshot_dir", "snapshot_schedule_cron", "snapshot_retention"):
+    for field in ("snapshot_dir", "snapshot_schedule_cron", "snapshot_retention", *backup_s3_settings.FIELDS):
         if not config.master and getattr(config, field) != config.__dataclass_fields__[field].default:
             raise Refusal(f"--{field.replace('_', '-')} is for masters", "leave it out")
     if config.snapshot_retention < 1:
@@ -37,6 +39,8 @@ def check(config: Config) -> None:
             problem = str(cause)
         if problem:
             raise Refusal(f"--snapshot-schedule-cron {config.snapshot_schedule_cron!r} is invalid: {problem}", hint)
+    bucket_prefix(config)
+    backup_s3_settings.check_server(config.snapshot_s3_endpoint, config.snapshot_s3_region)
     paths = config.paths
     if any(map(directory(config).is_relative_to, (paths.store, paths.pki, paths.run, paths.agent, paths.logs))):
         raise Refusal(f"--snapshot-dir {config.snapshot_dir} is a directory that knarr uses", "name another one")
@@ -47,6 +51,15 @@ def check(config: Config) -> None:
             shown = f"{recipient!r} is not a public key of age"
             shown = "has a private key" if "AGE-SECRET" in recipient.upper() else shown
             raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`") from None
+
+
+def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
+    """Raises Refusal if new settings of S3 lack the library or keys. With unchanged ones the cluster must start, and
+    `knarr status` reports what is missing."""
+    fields = ("snapshot_dir", *backup_s3_settings.FIELDS)
+    if bucket_prefix(config) and any(getattr(config, name) != saved.get(name) for name in fields):
+        backup_s3_settings.require_library()
+        backup_s3_settings.access(backup_s3_settings.of(config))
 
 
 def is_scheduled(config: Config) -> bool:
@@ -63,7 +76,14 @@ def schedule(config: Config) -> Schedule:
 
 
 def directory(config: Config) -> Path:
-    return Path(config.snapshot_dir) if config.snapshot_dir else config.paths.backups
+    """The local directory of backups. With S3 it is the default one, which may have earlier backups."""
+    return Path(config.snapshot_dir) if config.snapshot_dir and not bucket_prefix(config) else config.paths.backups
+
+
+def bucket_prefix(config: Config) -> backup_s3_settings.Url | None:
+    """Where backups go, if that is S3. Raises Refusal."""
+    location = config.snapshot_dir or ""
+    return backup_s3_settings.parse(location) if backup_s3_settings.is_url(location) else None
 
 
 def require_space(config: Config, target: Path, size: int) -> None:
@@ -86,11 +106,11 @@ def require_free(path: Path, count: int) -> None:
         raise Refusal(message, "free some space there")
 
 
-def require_key_apart(config: Config) -> None:
-    """Whoever has moved the key of Secrets out of the data directory must not find it in a backup there. Raises
-    Refusal."""
+def require_key_apart(config: Config, uploading: bool = False) -> None:
+    """Whoever has moved the key of Secrets out of the data directory must not find it in a backup there, nor in the
+    draft of an upload. Raises Refusal."""
     key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()
     moved = key is not None and not Path(key).resolve().is_relative_to(data_dir)
-    if moved and not config.snapshot_recipients and directory(config).resolve().is_relative_to(data_dir):
+    if moved and not config.snapshot_recipients and (uploading or directory(config).resolve().is_relative_to(data_dir)):
         message = "a backup would copy the key of --encryption-provider-config into the data directory"
-        raise Refusal(message, "set --snapshot-recipients, or a --snapshot-dir elsewhere")
+        raise Refusal(message, "set --snapshot-recipients" + ("" if uploading else ", or a --snapshot-dir elsewhere"))

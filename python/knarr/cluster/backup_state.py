@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import os
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.cluster import backup_settings
@@ -17,7 +19,7 @@ OVERDUE_SECONDS: Final = 3600
 
 
 class Backup(NamedTuple):
-    """taken: seconds since the epoch."""
+    """path: of a file, or an s3:// URL. taken: seconds since the epoch."""
 
     path: str
     size: int
@@ -27,7 +29,8 @@ class Backup(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class State:
     """backups: the good ones, oldest first. Retention deletes no other files. pending: the one that is being written;
-    its size is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did."""
+    the size of a file is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did.
+    """
 
     backups: tuple[Backup, ...] = ()
     pending: Backup | None = None
@@ -54,6 +57,15 @@ def read(config: Config) -> State:
 def write(config: Config, state: State) -> None:
     """Raises OSError."""
     write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
+
+
+def newest(config: Config) -> str | None:
+    """The path or URL of this master's last backup, for hints. It looks only at the data directory, because any other
+    place may not respond."""
+    for each in reversed(read(config).backups):
+        if not Path(each.path).is_relative_to(config.data_dir) or os.path.exists(each.path):
+            return each.path
+    return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:200]}-[0-9]*Z*.tar*")), default=None)
 
 
 def scheduled(config: Config, state: State, started: float, now: float) -> float:

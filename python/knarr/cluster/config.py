@@ -21,6 +21,7 @@ from typing import Any
 
 from knarr.cluster import backup_settings, config_file, log_config, registration, security, settings, stores
 from knarr.cluster.address import default_node_ip
+from knarr.cluster.backup_s3_settings import is_url
 from knarr.cluster.config_checks import checked, parsed_port_range
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
@@ -252,9 +253,9 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     given: field name to value, None for flags that were not used. Raises Refusal for an invalid value.
     """
     directory = resolved(data_dir)
-    values: dict[str, Any] = remembered(directory)
+    saved = remembered(directory)
+    values = dict(saved)
     stores.refuse_move(directory, values, given)
-    saved_service_cidr = values.get("service_cidr", DEFAULTS["service_cidr"]) if values else ""
     if "file_fields" in given:
         forget_file_values(values, given["file_fields"])
     if given.get("node_ip") is not None:
@@ -274,12 +275,15 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     if "node_ip" not in values:
         values.update(node_ip=default_node_ip(), node_ip_detected=True)
     for setting in settings.HOST:
-        if setting.type == "path" and values.get(setting.field) is not None:
+        is_path = setting.type == "path" or (setting.type == "location" and not is_url(values.get(setting.field)))
+        if is_path and values.get(setting.field) is not None:
             values[setting.field] = checked_path(f"--{setting.key}", values[setting.field])
     if values.get("store"):
         values.setdefault("store_cluster", secrets.token_hex(8))
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
     config = checked(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+    backup_settings.check_changes(config, saved)
+    saved_service_cidr = saved.get("service_cidr", DEFAULTS["service_cidr"]) if saved else ""
     is_changed = config.service_cidr != saved_service_cidr and config.previous_service_cidr is None
     if is_changed and os.path.exists(config.paths.store):
         return dataclasses.replace(config, previous_service_cidr=saved_service_cidr)

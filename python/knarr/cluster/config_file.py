@@ -17,6 +17,7 @@ from typing import Any
 
 from knarr.client.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.cluster import log_config, settings
+from knarr.cluster.backup_s3_settings import is_url
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import Setting
 from knarr.codec import YamlNode
@@ -184,7 +185,8 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
         return BOOLEANS[text.lower()]
     if text == settings.OFF and setting in settings.SECURITY:
         return text
-    return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if setting.type == "path" else text
+    is_path = setting.type == "path" or (setting.type == "location" and not is_url(text))
+    return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
 
 
 def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:

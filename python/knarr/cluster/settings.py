@@ -11,10 +11,10 @@ OFF = "none"
 
 class Setting(NamedTuple):
     """key: the flag without its dashes. separator: what joins name and value in the items of a list; the file may then
-    have a mapping instead."""
+    have a mapping instead. A location is a path or a URL."""
 
     key: str
-    type: Literal["text", "path", "number", "switch", "list", "endpoint", "endpoints"]
+    type: Literal["text", "path", "location", "number", "switch", "list", "endpoint", "endpoints"]
     metavar: str | None
     help: str
     choices: tuple[str, ...] = ()
@@ -70,6 +70,13 @@ SECURITY = (
 )
 """The settings that must be equal on all masters; see security.py. The value `none` switches one off."""
 
+S3 = (
+    Setting("snapshot-s3-endpoint", "text", "URL", "The S3 server of an s3:// URL.  [default: that of AWS]"),
+    Setting("snapshot-s3-region", "text", "REGION", "The region of its bucket.  [default: us-east-1]"),
+    Setting("snapshot-s3-credentials", "path", "FILE", "The keys for it, in the format of AWS's credentials file."),
+    Setting("snapshot-s3-ca", "path", "FILE", "The CA of its certificate.  [default: the host's CAs]"),
+)
+
 HOST = (
     Setting("node-name", "text", "NAME", "This node's name.  [default: the host's name]"),
     Setting("node-ip", "text", "ADDRESS", "The address to serve on.  [default: auto, that of the default route]"),
@@ -104,14 +111,11 @@ HOST = (
     Setting("scheduler-config", "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]"),
     Setting(
         "snapshot-dir",
-        "path",
+        "location",
         "DIR",
         "Where backups are kept: a directory, or s3://BUCKET/PREFIX.  [default: backups in the data directory]",
     ),
-    Setting("snapshot-s3-endpoint", "text", "URL", "The S3 server of an s3:// URL.  [default: that of AWS]"),
-    Setting("snapshot-s3-region", "text", "REGION", "The region of its bucket.  [default: us-east-1]"),
-    Setting("snapshot-s3-credentials", "path", "FILE", "The keys for it, in the format of AWS's credentials file."),
-    Setting("snapshot-s3-ca", "path", "FILE", "The CA of its certificate.  [default: the host's CAs]"),
+    *S3,
     Setting("snapshot-schedule-cron", "text", "SCHEDULE", "When to make backups, or none.  [default: 0 */12 * * *]"),
     Setting("snapshot-retention", "number", "COUNT", "How many backups this master keeps.  [default: 5]"),
     *SECURITY,

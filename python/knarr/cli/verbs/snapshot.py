@@ -3,31 +3,56 @@
 from __future__ import annotations
 
 import json
+import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import click
 
 from knarr.cli import options
-from knarr.cluster import backups, lifecycle, snapshots
-from knarr.cluster.config import load
+from knarr.cluster import backup_locations, backups, lifecycle, settings, snapshots
+from knarr.cluster.backup_s3_settings import is_url
+from knarr.cluster.config import is_given, load, remembered
+from knarr.cluster.paths import Paths
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.snapshot_file import identities_in
 
 FILE = click.Path(path_type=Path, dir_okay=False)
+FILE_OR_URL = click.Path(dir_okay=False)  # as text, because a Path drops one slash of s3://
 identity_option = click.option(
     "--identity", type=FILE, metavar="FILE", help="The private key of an encrypted snapshot."
 )
 
 
+def s3_options(function: options.Function) -> options.Function:
+    return options.with_options(function, settings.S3)
+
+
+def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
+    """The flags, else the configuration file, else the saved settings. The host needs no cluster."""
+    request = options.requested(data_dir, given)
+    return {**remembered(request.data_dir), **request.values, "data_dir": request.data_dir}
+
+
+def s3_settings(location: str, data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
+    """A local file can be read whatever state the host's settings are in."""
+    return host_settings(data_dir, given) if is_url(location) else {}
+
+
 @click.group()
 def command() -> None:
-    """Save the cluster with its private keys to a file, or restore it from one."""
+    """Save the cluster with its private keys to a file, or restore it from one.
+
+    Each snapshot's FILE may also be s3://BUCKET/KEY.
+    """
 
 
 @command.command()
 @options.data_dir
-@click.argument("file", type=FILE, required=False)
-def save(data_dir: str | None, file: Path | None) -> None:
+@click.argument("file", type=FILE_OR_URL, required=False)
+@s3_options
+def save(data_dir: str | None, file: str | None, **given: Any) -> None:
     """Save everything acknowledged so far, and verify it. Without FILE, make the next backup in --snapshot-dir now.
 
     The file gives full access to the cluster, so its mode is 0600. It is encrypted if the cluster has
@@ -35,10 +60,12 @@ def save(data_dir: str | None, file: Path | None) -> None:
     """
     config = load(data_dir)
     if file is None:
+        if any(map(is_given, given.values())):
+            raise Refusal("a backup uses the settings of this master", "name an s3:// URL, or leave out the flags")
         made = backups.make(config)
         what = f"{made.path}: {made.size} bytes"
     else:
-        about = snapshots.save(config, file)
+        about = backup_locations.save(config, file, s3_settings(file, data_dir, given))
         what = f"{file}: {about['bytes']} bytes of data"
         if about.get(snapshots.NO_LEADER):
             lifecycle.say_on_stderr("warning: this master has no leader, so the snapshot may lack recent writes")
@@ -47,32 +74,55 @@ def save(data_dir: str | None, file: Path | None) -> None:
 
 @command.command()
 @options.data_dir
-@click.argument("file", type=FILE)
+@click.argument("file", type=FILE_OR_URL)
 @identity_option
 @options.cluster
-def restore(data_dir: str | None, file: Path, identity: Path | None, **given: Any) -> None:
+def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts."""
     request = options.requested(data_dir, given)
     identities = identities_in(identity)
-    with request.locating_errors():
-        snapshots.restore(request.data_dir, file, request.values, lifecycle.say_on_stderr, identities)
+    s3 = {**remembered(request.data_dir), **request.values}
+    with request.locating_errors(), backup_locations.local_file(file, s3) as local:
+        snapshots.restore(request.data_dir, local, request.values, lifecycle.say_on_stderr, identities)
 
 
 @command.command()
-@click.argument("file", type=FILE)
+@options.data_dir
+@click.argument("file", type=FILE_OR_URL)
 @identity_option
-def status(file: Path, identity: Path | None) -> None:
+@s3_options
+def status(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Show what a file contains."""
-    click.echo(json.dumps(snapshots.status(file, identities_in(identity)), indent=1))
+    with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
+        click.echo(json.dumps(snapshots.status(local, identities_in(identity)), indent=1))
 
 
 @command.command()
-@click.argument("file", type=FILE)
+@options.data_dir
+@click.argument("file", type=FILE_OR_URL)
 @identity_option
-def verify(file: Path, identity: Path | None) -> None:
+@s3_options
+def verify(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Check that a file can be restored. Its data is loaded in a temporary directory."""
-    about = snapshots.verify(file, identities_in(identity))
+    with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
+        about = snapshots.verify(local, identities_in(identity))
     click.echo(f"{file} is good: saved by {about['by']} at {about['taken']}")
+
+
+@command.command("list")
+@options.data_dir
+@click.argument("location", required=False)
+@s3_options
+def list_backups(data_dir: str | None, location: str | None, **given: Any) -> None:
+    """List the files in a directory or in s3://BUCKET/PREFIX, oldest first. The default is --snapshot-dir."""
+    values = host_settings(data_dir, given) if not location or is_url(location) else {}
+    place = location or values.get("snapshot_dir") or str(Paths(Path(values["data_dir"])).backups)
+    is_unused = location is None and not is_url(place) and not Path(place).exists()  # the first backup creates it
+    found = [] if is_unused else backup_locations.listing(place, values)
+    if not found:
+        lifecycle.say_on_stderr(f"no backups in {place}")
+    for each in found:
+        click.echo(f"{time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(each.taken))} {each.size:>12} {each.path}")
 
 
 @command.command()

@@ -1,0 +1,205 @@
+"""Goal: backups go to S3 and come back without a cluster; each failure is named, deletes nothing and shows no key.
+Method: SeaweedFS on loopback, with a data directory whose saved store is a fixed file, and with a hollow master that
+follows the manual."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import shutil
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import manual
+import pytest
+from clusters import KNARR, Cluster, eventually, free_port, run
+from knarr import _core
+from knarr.cluster import backup_locations, backup_s3, backup_state, backup_status, backups, snapshot_file, snapshots
+from knarr.cluster.backup_s3_settings import parse
+from knarr.cluster.config import Config, load, settle, write_private
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import flag_of
+
+from tests.backups import kills
+from tests.backups.s3_server import ADDRESS, BUCKET, KEY_ID, SECRET, S3Server, credentials, s3_server
+
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+pytestmark = pytest.mark.skipif(not shutil.which("micromamba"), reason="SeaweedFS is installed with micromamba")
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
+    with pytest.MonkeyPatch.context() as patch:
+        for name in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
+            patch.delenv(name)
+        with s3_server(tmp_path_factory.mktemp("s3")) as made:
+            yield made
+
+
+@pytest.fixture
+def config(server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
+    """Its prefix is the name of `tmp_path`."""
+    store = _core.Store.open(tmp_path / "store")
+    try:
+        store.save(tmp_path / "file")
+    finally:
+        store.close()
+    own = {"node_name": "a", "node_ip": "127.0.0.1", "snapshot_dir": f"s3://{BUCKET}/{tmp_path.name}/"}
+    made = settle(str(tmp_path / "data"), own | server.settings | {"snapshot_retention": 1})
+    made.save()
+    for name in snapshot_file.KEYS:
+        write_private(made.paths.data_dir / name, name.encode())
+    monkeypatch.setattr(snapshots, "saved_store", kills.saving(tmp_path / "file"))
+    return made
+
+
+def key_of(backup: backup_state.Backup) -> str:
+    return parse(backup.path).key
+
+
+def test_retention_deletes_only_its_own_old_backups(server: S3Server, config: Config, tmp_path: Path) -> None:
+    config = dataclasses.replace(config, snapshot_retention=2)
+    replaced, old = (key_of(backups.make(config)) for _ in range(2))
+    foreign = f"{tmp_path.name}/knarr-a-20200101T000000Z.tar"
+    server.store.put(replaced, b"now the administrator's")
+    server.store.put(foreign, server.store.get(old).bytes())
+    kept = [key_of(backups.make(config)) for _ in range(3)][-2:]
+    assert server.keys(tmp_path.name) == sorted([replaced, foreign, *kept])
+    assert not config.paths.backups.exists() and not any(config.paths.snapshot_scratch.iterdir())
+
+
+def test_the_status_says_when_the_last_backup_is_gone(server: S3Server, config: Config) -> None:
+    made = backups.make(config)
+    assert f"{made.path} (next in" in backup_status.lines(backup_status.status(config))[0]
+    assert backup_state.newest(config) == made.path
+    server.store.delete(key_of(made))
+    assert "GONE" in backup_status.lines(backup_status.status(config))[0]
+
+
+@pytest.mark.parametrize(
+    ("fault", "message", "hint"),
+    [
+        ("key", "403 Forbidden (SignatureDoesNotMatch)", "check the keys"),
+        ("file", "cannot be read", "name a readable file"),
+        ("bucket", "404 Not Found (NoSuchBucket)", "create the bucket"),
+        ("server", "Connection refused", "check that server"),
+        ("ca", "certificate is not trusted", "--snapshot-s3-ca"),
+    ],
+)
+def test_a_failure_is_named_and_deletes_nothing(
+    server: S3Server, config: Config, tmp_path: Path, fault: str, message: str, hint: str
+) -> None:
+    good = backups.make(config)
+    changes = {
+        "key": {"snapshot_s3_credentials": credentials(tmp_path / "wrong", f"{SECRET}2")},
+        "file": {"snapshot_s3_credentials": str(tmp_path / "missing")},
+        "bucket": {"snapshot_dir": "s3://missing/prefix"},
+        "server": {"snapshot_s3_endpoint": f"http://{ADDRESS}:{free_port(ADDRESS)}"},
+        "ca": {"snapshot_s3_ca": None},
+    }
+    broken = dataclasses.replace(config, **changes[fault])
+    with pytest.raises(Refusal) as raised:
+        backups.make(broken)
+    for error in (raised.value, backup_status.problem(backup_status.status(broken))):
+        assert message in error.message and hint in error.hint and "\n" not in error.message
+        assert SECRET not in error.text()
+    assert server.keys(tmp_path.name) == [key_of(good)]
+    backups.make(config)
+    assert backup_status.problem(backup_status.status(config)) is None
+
+
+def test_the_status_does_not_wait_for_a_silent_server(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(backup_status, "BUCKET_SECONDS_MAX", 0.2)
+    with socket.create_server((ADDRESS, 0)) as silent:
+        config = dataclasses.replace(config, snapshot_s3_endpoint=f"http://{ADDRESS}:{silent.getsockname()[1]}")
+        assert "does not respond" in backup_status.problem(backup_status.status(config)).message
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_an_upload_that_was_not_verified_is_removed_and_replaces_nothing(
+    server: S3Server, config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_killed: bool
+) -> None:
+    good, pieces = backups.make(config), backup_s3.Bucket._pieces
+
+    def damage_first(bucket: backup_s3.Bucket, url) -> Iterator[bytes]:
+        if is_killed:
+            raise KeyboardInterrupt
+        server.store.put(url.key, bytes(good.size))
+        return pieces(bucket, url)
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt if is_killed else Refusal):
+        patch.setattr(backup_s3.Bucket, "_pieces", damage_first)
+        backups.make(config)
+    assert backup_state.read(config).backups == (good,)
+    assert key_of(good) in server.keys(tmp_path.name) and len(server.keys(tmp_path.name)) == 1 + is_killed
+    made = backups.make(config)
+    assert server.keys(tmp_path.name) == [key_of(made)]
+
+
+def test_a_damaged_or_missing_object_is_not_restored(server: S3Server, config: Config, tmp_path: Path) -> None:
+    made = backups.make(config)
+    server.store.put(key_of(made), bytes(server.store.get(key_of(made)).bytes()).replace(b'"by": "a"', b'"by": "b"'))
+    flags = [f"{flag_of(name)}={value}" for name, value in server.settings.items()]
+    (tmp_path / "tmp").mkdir()
+    for url, error in ((made.path, f"{made.path} is damaged"), (f"{made.path}2", "NoSuchKey")):
+        done = run(KNARR, "snapshot", "restore", url, "--data-dir", tmp_path / "new", *flags, TMPDIR=f"{tmp_path}/tmp")
+        assert done.code == 1 and error in done.err, done
+    assert not (tmp_path / "new").exists() and not any((tmp_path / "tmp").iterdir())
+
+
+def test_a_file_of_several_parts_comes_back_whole_and_private(server: S3Server, tmp_path: Path) -> None:
+    content, url = os.urandom(2 * backup_s3.PART_BYTES + 1), f"s3://{BUCKET}/größe 100%/a+b#c"
+    (tmp_path / "large").write_bytes(content)
+    backup_s3.Bucket(BUCKET, server.settings).upload(tmp_path / "large", parse(url))
+    assert [each.path for each in backup_locations.listing(str(parse(url).parent), server.settings)] == [url]
+    with backup_locations.local_file(url, server.settings) as file:
+        assert file.read_bytes() == content and file.stat().st_mode & 0o777 == 0o600
+
+
+def test_variables_give_the_keys_but_never_override_the_settings(
+    server: S3Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY_ID)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://{ADDRESS}:{free_port(ADDRESS)}")
+    assert backup_locations.listing(f"s3://{BUCKET}/empty", {"snapshot_s3_endpoint": server.plain_endpoint}) == []
+    monkeypatch.setenv("AWS_SESSION_TOKEN", "of-other-keys")
+    assert backup_locations.listing(f"s3://{BUCKET}/empty", server.settings) == []
+
+
+def test_a_master_backs_up_to_s3_and_a_new_host_restores_it(server: S3Server, tmp_path: Path) -> None:
+    made = Cluster(tmp_path / "data", "127.77.33.2", free_port("127.0.0.1"), "hollow")
+
+    def shell(script: str, **variables: str) -> str:
+        done = manual.shell(script, tmp_path, **variables)
+        assert done.code == 0, done
+        return done.out
+
+    [example] = [each for each in manual.blocks("backups.md", "yaml") if "s3://" in each]
+    [keys] = manual.blocks("backups.md", "ini")
+    [restore] = [each for each in manual.blocks("backups.md", "sh") if "snapshot list" in each]
+    (tmp_path / "s3-credentials").write_text(keys.replace("KEY-ID", KEY_ID).replace("SECRET", SECRET))
+    config = example.replace("https://s3.example.com", server.plain_endpoint).replace("/etc/knarr", str(tmp_path))
+    config += f"runtime: hollow\nnode-ip: {made.address}\nport: {made.port}\n"
+    (tmp_path / "config.yaml").write_text(f"{config}data-dir: data\nsnapshot-schedule-cron: '@every 5s'\n")
+    try:
+        shell("knarr up --detach")
+        assert made.http("POST", CONFIG_MAPS, {"metadata": {"name": "kept"}})[0] == 201
+        eventually(lambda: backup_state.read(load(str(made.data_dir))).backups)
+        assert "knarr_backup_failing 0" in made.http("GET", "/metrics")[1]
+        assert f"s ago, s3://{BUCKET}/prod/knarr-" in shell("knarr snapshot save; knarr status")
+        url = f"s3://{BUCKET}/by-hand"
+        shell(f"knarr snapshot save {url}")
+        assert f"{url} exists" in manual.shell(f"knarr snapshot save {url}", tmp_path).err
+        assert '"by": ' in run(KNARR, "snapshot", "status", url, "--data-dir", made.data_dir).out
+        assert f"{url} is good" in run(KNARR, "snapshot", "verify", url, "--data-dir", made.data_dir).out
+        shell("knarr down")
+        assert run("grep", "-rlF", "--devices=skip", SECRET, made.data_dir).out == ""
+
+        shell("knarr down --purge")
+        (tmp_path / "config.yaml").write_text(f"{config}data-dir: data\n")
+        shell(restore, BACKUP=shell("knarr snapshot list").split()[-1])
+        assert made.http("GET", f"{CONFIG_MAPS}/kept")[0] == 200
+    finally:
+        manual.shell("knarr down --purge", tmp_path)
