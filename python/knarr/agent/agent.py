@@ -28,6 +28,7 @@ from .host.cgroups import Cgroups, parent_path
 from .host.resolv_conf import read_resolv_conf
 from .images.pull import Images
 from .images.registries import Registries
+from .local_volumes import LocalVolumes
 from .log_store.collector import LogCollector
 from .log_store.search import LogSearches
 from .node import shutdown
@@ -38,6 +39,7 @@ from .node.qos_cgroups import QosGroups
 from .node.status import NODES, STATUS_TASK, NodeStatus
 from .node.teardown import end_sandboxes
 from .node.used_ports import listening
+from .node.volume_report import VolumeReport
 from .pods.admission import admit
 from .pods.container_start import log_path
 from .pods.env import LINKED_FIELDS, linked_fields
@@ -101,6 +103,8 @@ class Agent:
         self._clients = [self._client, self._watch_client]
         self._containerd: Containerd | None = None
         self._registries = Registries.of(config)
+        self._volumes = LocalVolumes(config.data_dir, config.volumes_path)
+        self._volume_report = VolumeReport(self._client, config.node_name, self._volumes)
         self.logs = LogCollector(config)
         self._searches = LogSearches(self.logs, config.node_name)
         self.workers: dict[str, PodWorker] = {}
@@ -161,7 +165,7 @@ class Agent:
             look=self._pleg.look,
             hindrance=self._hindrance,
             running_pods=lambda: [worker.pod for worker in self.workers.values() if worker.is_running()],
-            volumes_dir=config.volumes_dir.resolve(),
+            local_volumes=self._volumes,
             logs=self.logs,
             mounts=real,
             csi=self.csi,
@@ -189,7 +193,7 @@ class Agent:
             lambda: list(self.workers.values()),
             lambda: self.node.machine,
             lambda: node_metrics.render(config, self.workers.values(), self.recorder.dropped, self.logs.metrics()),
-            config.volumes_dir,
+            self._volumes,
         )
         self.handlers.configz = node_metrics.configz(config, info.cgroup_driver)
         if not config.cri_endpoint:
@@ -241,6 +245,7 @@ class Agent:
         if self.config.real:
             self.csi.seen(self.node.node)
             supervise("csi-drivers", self.csi.run_registration, critical=False)
+            supervise("local-volumes", self._volume_report.run, critical=False)
             supervise("volumes-in-use", self.csi.run_reports, critical=False)
         supervise("pod-watch", self._pods.run)
         await self._wait_for("the API server to list the node's pods", self._pods.synced.wait())
@@ -398,6 +403,7 @@ class Agent:
                 return
             self.node.seen(node)
             self.csi.seen(node)
+            self._volume_report.seen(node)
             self._node_changed.set()
 
         name = f"metadata.name={self.config.node_name}"

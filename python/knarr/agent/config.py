@@ -41,6 +41,7 @@ class AgentConfig:
     proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
     dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
     logs: None runs no log store. own_logs: the files of knarr's processes that it collects too, by their names.
+    volumes_path: an existing directory for new `local-path` volumes; None: `volumes` in data_dir.
     """
 
     kubeconfig: Path
@@ -83,6 +84,7 @@ class AgentConfig:
     api_address: str = ""
     logs: LogSettings | None = None
     own_logs: Mapping[str, Path] = field(default_factory=dict)
+    volumes_path: Path | None = None
 
     @property
     def real(self) -> bool:
@@ -107,9 +109,8 @@ class AgentConfig:
 
     @property
     def volumes_dir(self) -> Path:
-        """Volumes of the class `local-path`, by name. They survive pods and agents; the Node object contains this
-        path."""
-        return self.data_dir / "volumes"
+        """Where new volumes of the class `local-path` are created. The Node object contains this path."""
+        return self.volumes_path or self.data_dir / "volumes"
 
     @property
     def logs_dir(self) -> Path:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
+import os
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.cluster import audit, backup_settings, log_config, node_settings, registration, security, settings, stores
@@ -57,6 +59,7 @@ def checked(config: Config) -> Config:
     if config.control_plane_endpoint:
         checked_endpoint(config.control_plane_endpoint)
     check_node(config)
+    check_volumes_dir(config)
     stores.check(config)
     security.check(config)
     audit.check(config)
@@ -94,6 +97,23 @@ def check_node(config: Config) -> None:
         )
     if config.control_plane_only and not config.master:
         raise Refusal("--control-plane-only is for masters", "leave it out")
+
+
+def check_volumes_dir(config: Config) -> None:
+    """Raises Refusal for an unusable new value. A saved one passes, so that a host works while that disk is absent."""
+    from knarr.cluster.config import remembered
+
+    if config.volumes_dir is None or config.volumes_dir == remembered(config.data_dir).get("volumes_dir"):
+        return
+    directory, flag = Path(config.volumes_dir), f"--volumes-dir {config.volumes_dir}"
+    if directory == config.paths.data_dir / "volumes":
+        return
+    if Path(os.path.realpath(directory)).is_relative_to(os.path.realpath(config.data_dir)):
+        raise Refusal(f"{flag} is in the data directory", f"name one outside it, or {config.data_dir}/volumes")
+    if not os.path.isdir(directory):
+        raise Refusal(f"{flag} is not a directory", "mount its disk and create it; knarr does not create it")
+    if not os.access(directory, os.W_OK | os.X_OK):
+        raise Refusal(f"{flag} cannot be written", "check its permissions, and that its disk is not read-only")
 
 
 def checked_ranges(config: Config, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Config:

@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from knarr.client.drain import Options, cordon, evict, has_ended, verdict
 from knarr.client.errors import ApiError, NotFound
-from knarr.cluster import lifecycle
+from knarr.cluster import deletion, lifecycle
 from knarr.cluster.config import Config
 from knarr.cluster.health import call, failing_as, with_master
 from knarr.cluster.key_file import check_key_file
@@ -91,13 +91,16 @@ def advice_after_master(config: Config, name: str) -> str:
     )
 
 
-def leave(config: Config, say: Say) -> None:
-    """Drain this host, remove it from the cluster, and delete its data. Raises Refusal."""
+def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) -> None:
+    """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
+    confirm: called once those are listed, before anything changes. Raises Refusal."""
     if config.master:
         members = group(config)["members"]
         remember(config, [api_address(each["address"]) for each in members])
         if not any(each["voter"] and each["name"] != config.node_name for each in members):
             raise Refusal("this is the only master", "to delete the cluster, use `knarr reset`")
+    doomed = deletion.announce(config, say, leaving=True)  # after the drain, a node may not read its volumes
+    confirm()
     drain(config, say)
     if config.master and not config.store:
         with failing_as("the group stays"):
@@ -109,8 +112,7 @@ def leave(config: Config, say: Say) -> None:
     say(f"node {config.node_name} deleted")
     if config.master:
         say(advice_after_master(config, config.node_name))
-    lifecycle.delete_data(config)
-    say(f"{config.data_dir} deleted")
+    deletion.delete_after_leaving(config, doomed, say)
 
 
 def api_address(member: str) -> str:

@@ -35,7 +35,6 @@ from knarr.cluster.supervisor import (
 )
 from knarr.cluster.supervisor import supervisor_of as supervisor_of
 from knarr.cluster.unit import save_proxies
-from knarr.kits import tree
 from knarr.kits.process import KILL_SECONDS_MAX, Process
 
 DOWN_SECONDS_MAX = 90.0
@@ -411,27 +410,10 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
 
 
 def delete_data(config: Config) -> None:
-    """Delete the data directory, its settings last, so that an interrupted deletion can be repeated. Raises Refusal."""
-    from knarr.agent.host.mounts import mount_points
+    """See deletion.py, which a supervisor need not load."""
+    from knarr.cluster import deletion
 
-    directory = config.paths.data_dir.resolve()
-    mounted = mount_points(directory)
-    if foreign := [point for point in mounted if point != str(directory)]:
-        raise Refusal(
-            f"nothing was deleted, because a file system is mounted at {foreign[0]}",
-            "unmount it, then run `knarr reset`",
-        )
-    if config.kubeconfig:
-        copy, ours = Path(config.kubeconfig), config.paths.admin_kubeconfig
-        # do not delete files that others have created there since
-        if copy.exists() and ours.exists() and copy.read_bytes() == ours.read_bytes():
-            copy.unlink()
-    for entry in config.paths.data_dir.iterdir():
-        if entry != config.paths.config:
-            tree.remove(entry)
-    config.paths.config.unlink(missing_ok=True)
-    if not mounted and not config.paths.data_dir.is_symlink():  # those were set up by the administrator
-        directory.rmdir()
+    deletion.delete_data(config)
 
 
 def status(config: Config) -> dict[str, Any]:

@@ -31,9 +31,12 @@ LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
 STAMP_VERSION = 3  # raise it when a release needs other certificates, so that the check of an older one does not count
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
+KEPT_VOLUMES = ("volumes", "volume-records")  # what `knarr leave` keeps; see agent/local_volumes.py
 LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
 # what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
-FIRST_FILES = re.compile(r"pki|run|store|\.?(invitation|(masters|config)\.json|(agent|proxy)\.conf)(\..+)?")
+FIRST_FILES = re.compile(
+    r"pki|run|store|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
+)
 
 
 def prepare(config: Config) -> None:
@@ -121,10 +124,23 @@ def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
     """Whether a directory with these entries is empty or knarr's. `knarr reset` deletes all that is in it, and many
     other directories have a `pki` or a `config.json` too."""
     names = [name for name in entries if name != LOST_AND_FOUND]
-    if not names or remembered(str(paths.data_dir)):
+    if (paths.data_dir / KEPT_VOLUMES[1]).is_dir():
+        names = [name for name in names if name not in KEPT_VOLUMES]
+    if not names or remembered(str(paths.data_dir)) or has_only_kept_volumes(paths.data_dir):
         return True
     lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
     return paths.pki.exists() and (lost_its_settings or all(map(FIRST_FILES.fullmatch, names)))
+
+
+def has_only_kept_volumes(directory: Path) -> bool:
+    """Whether this directory is what `knarr leave` has kept, perhaps with the first files of a join that failed."""
+    try:
+        names = {entry.name for entry in directory.iterdir()}
+    except OSError:
+        return False
+    others = names - {*KEPT_VOLUMES, LOST_AND_FOUND}
+    is_a_host = bool(names & {"store", "config.json", "config.copy"})
+    return KEPT_VOLUMES[1] in names and not is_a_host and all(map(FIRST_FILES.fullmatch, others))
 
 
 def user_name(uid: int) -> str:

@@ -4,6 +4,8 @@ claim.
     claim with this provisioner and a chosen node --> PersistentVolume of type local, for this claim and on this node
     claim grows --> the volume's size grows too       volume released, policy Delete --> folder removed, then the volume
 
+    its Node lists the volume, or a pod has run with it --> the volume is marked, and its folder is never created again
+
 The node creates the folder when a pod first uses it, and removes it on request. This works like any other
 provisioner of Kubernetes, through the same annotations.
 """
@@ -11,7 +13,7 @@ provisioner of Kubernetes, through the same annotations.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Final
+from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.controllers._storage.rows import (
@@ -25,25 +27,43 @@ from knarr.controllers._storage.rows import (
     claim_is_gone,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, split
+from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
 _RELEASED: Final = "released.knarr.dev/"  # and a volume's name: an annotation of its Node
+CREATED: Final = "knarr.dev/directory-created"
 _HOST: Final = "kubernetes.io/hostname"
 
 
+class Pod(NamedTuple):
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    volumes: Annotated[list[dict[str, Any]] | None, "spec.volumes"]
+    phase: Annotated[str | None, "status.phase"]
+    started: Annotated[str | None, "status.startTime"]
+    node: Annotated[str | None, "spec.nodeName"]
+
+
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a claim, or /name of a volume."""
+    """key: namespace/name of a claim or a pod, or /name of a volume or a node."""
     plan = Plan()
     namespace, name = split(key)
     if not namespace:
+        if (node := views[Node].get("", name)) is not None:
+            _mark_listed(views, plan, node)
         volume = views[Volume].get("", name)
         if volume is not None and volume.says(PROVISIONED_BY) == NAME:
             _remove(views, plan, volume)
+            if not plan.writes and not volume.says(CREATED) and (node := _node_of(views, volume)) is not None:
+                _mark_listed(views, plan, node, only=name)
         return plan
+    if (pod := views[Pod].get(namespace, name)) is not None:
+        _mark_used(views, plan, pod)
     claim = views[Claim].get(namespace, name)
     if claim is None or claim.deleted is not None or claim.says(PROVISIONER) != NAME:
         return plan
@@ -52,6 +72,35 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif not claim.get("volumeName") and views[Volume].get("", f"pvc-{claim.uid}") is None:
         _make(views, plan, claim)
     return plan
+
+
+def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
+    """A node speaks only for the volumes that are on it."""
+    names = set((node.created_volumes or "").split(","))
+    for name in sorted(names & {only} if only else names):
+        volume = views[Volume].get("", name)
+        if volume is not None and _host(volume) == _host_name(node):
+            _mark_created(plan, volume)
+
+
+def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
+    """Agents of earlier releases list no volumes. A hollow node runs pods without creating their folders."""
+    node = views[Node].get("", pod.node or "")
+    if pod.phase not in ("Running", "Succeeded") or node is None or (node.runtime or "").startswith("hollow:"):
+        return
+    for each in pod.volumes or ():
+        named = (each.get("persistentVolumeClaim") or {}).get("claimName", "")
+        claim = views[Claim].get(pod.namespace, f"{pod.name}-{each['name']}" if "ephemeral" in each else named)
+        if claim is None or (pod.started or "") < (claim.created or ""):
+            continue  # the pod had an earlier claim of that name
+        if (volume := views[Volume].get("", claim.get("volumeName") or "")) is not None and volume.is_for(claim):
+            _mark_created(plan, volume)
+
+
+def _mark_created(plan: Plan, volume: Volume) -> None:
+    if volume.says(PROVISIONED_BY) == NAME and not volume.says(CREATED):
+        body = {"metadata": {"annotations": {CREATED: "true"}}}
+        plan.writes.append(Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
 
 
 def _make(views: Views, plan: Plan, claim: Claim) -> None:
@@ -81,7 +130,7 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
         text = f'the parameters {", ".join(sorted(found.parameters))} of StorageClass "{found.name}" have no effect'
         plan.events.append(Event(regarding, "ParametersIgnored", text, "Warning"))
     name = f"pvc-{claim.uid}"
-    here = {"key": _HOST, "operator": "In", "values": [(node.labels or {}).get(_HOST, node.name)]}
+    here = {"key": _HOST, "operator": "In", "values": [_host_name(node)]}
     body: Object = {
         "apiVersion": "v1",
         "kind": VOLUMES.kind,
@@ -119,15 +168,14 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
     if not (volume.get("claimRef") or {}).get("uid"):
         return  # an administrator has freed it for another claim, and the phase will follow
     regarding = reference(VOLUMES, "", volume.name, volume.uid)
-    host = _host(volume)
-    if not host:
+    if not _host(volume):
         text = f"the volume's path or node affinity is not one that {NAME} creates"
         plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
         return
     # The empty patch fails if the volume has changed since, for example to the policy Retain.
     unchanged = Write("patch", VOLUMES, "", volume.name, {}, uid=volume.uid, revision=volume.revision)
     plan.writes += [claim_is_gone(volume), unchanged]
-    node = next((node for node in views[Node].all() if (node.labels or {}).get(_HOST, node.name) == host), None)
+    node = _node_of(views, volume)
     if node is not None and node.port:
         text = f"the folder on node {node.name} cannot be removed: {{error}}"
         failed = Event(regarding, "VolumeFailedDelete", text, "Warning")
@@ -140,6 +188,18 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
         ]
         plan.failed = lambda _: [unmark]
     plan.writes.append(Write("delete", VOLUMES, "", volume.name, uid=volume.uid, group=4, missing_ok=True))
+
+
+def _host_name(node: Node) -> str:
+    return (node.labels or {}).get(_HOST, node.name)
+
+
+def _node_of(views: Views, volume: Volume) -> Node | None:
+    host = _host(volume)
+    named = views[Node].get("", host)
+    if named is not None and _host_name(named) == host:
+        return named
+    return next((node for node in views[Node].all() if _host_name(node) == host), None)
 
 
 def _host(volume: Volume) -> str:
@@ -165,7 +225,9 @@ CONTROLLER = Controller(
         Watch(CLAIMS, Claim, (Itself(),)),
         Watch(VOLUMES, Volume, (Itself(),)),
         Watch(STORAGE_CLASSES, Class),
-        Watch(NODES, Node),
+        Watch(NODES, Node, (Itself(fields=("metadata.annotations['knarr.dev/created-volumes']",)),)),
+        # both persistentVolumeClaim and volumeClaimTemplate
+        Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),
     writes=(
         Writes(VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -29,6 +30,8 @@ _SETUP_FAILURES: Final = {
     ),
     "NetworkNotReady": ("SandboxFailed", "the node's network is not ready", "check the network plugin on that node"),
 }
+#: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name, the cause and the cure.
+_LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: (.+)')
 
 
 async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
@@ -45,6 +48,8 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     if not is_ready and (causes := await _node_causes(inquiry, pod)):
         return Verdict("its node does not work", causes)
     containers = list(_containers(inquiry, pod))
+    if not is_ready and (causes := await _volume_causes(inquiry, pod, containers)):
+        return Verdict("it waits for a local volume", causes)
     causes = [cause for container in containers for cause in await check_container(container)]
     unready = [each for each in containers if not each.is_init and not each.status.get("ready")]
     if unready and only_warnings(causes) and all(at(each.status, "state", "terminated") for each in unready):
@@ -106,6 +111,23 @@ async def _not_ready(inquiry: Inquiry, pod: Object, containers: list[Container])
         return [inquiry.cause("progressing", "Starting", "the pod is not ready yet", where, evidence, latest)]
     text, hint = "the pod is not ready, and no cause was found", "see the log of the node's agent or kubelet"
     return [inquiry.cause("unknown", "NotReady", text, where, evidence, latest, hint=hint)]
+
+
+async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
+    """A local volume that its node cannot use. It also explains why containers that have ended do not restart."""
+    if not any(each.keys() & {"persistentVolumeClaim", "ephemeral"} for each in pod["spec"].get("volumes") or ()):
+        return []
+    waiting = [at(each.status, "state", "waiting", "message") or "" for each in containers]
+    events = await inquiry.reader.events(pod)
+    progress = max((each.time for each in events if each.reason in ("Created", "Started")), default=0)
+    reports = [each.message for each in events if each.reason == "FailedMount" and each.time > progress]
+    found = next(filter(None, map(_LOCAL_VOLUME.search, (*waiting, *reports))), None)
+    if found is None:
+        return []
+    name, cause, cure = found.groups()
+    evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}: {cause}"
+    text, where = f"the local volume {name} cannot be used", await inquiry.workload_of(pod)
+    return [inquiry.cause("error", "VolumeUnavailable", text, where, evidence, hint=cure)]
 
 
 async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> list[Cause]:

@@ -10,6 +10,7 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
+from knarr.agent.local_volumes import LocalVolumes
 from knarr.agent.pods.podspec import AGENT, NodeFacts
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
@@ -94,7 +95,7 @@ async def test_a_path_accepts_only_its_methods(tmp_path: Path, request_line: str
 
 async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> None:
     nothing = cast(Any, None)
-    handlers = Handlers(nothing, nothing, lambda: [], nothing, nothing, tmp_path / "volumes")
+    handlers = Handlers(nothing, nothing, lambda: [], nothing, nothing, LocalVolumes(tmp_path))
     folder = tmp_path / "volumes" / "pvc-1"
     folder.mkdir(parents=True)
     (folder / "file").write_text("x")

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from knarr.agent.host import mounts
 from knarr.cluster.config import Config, load
-from knarr.cluster.lifecycle import delete_data
+from knarr.cluster.deletion import delete_data
 from knarr.cluster.paths import Paths
 from knarr.cluster.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal

@@ -107,9 +107,9 @@ class PodActions:
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         warn = partial(self._tell, "Warning")
         context = Context(
-            self.pod, folder, self._sources, token, volume, shared.volumes_dir, mounts, mounts, warn, self._shares_claim
+            self.pod, folder, self._sources, token, volume, None, mounts, mounts, warn, self._shares_claim
         )
-        return replace(context, inform=partial(self._tell, "Normal"), csi=shared.csi)
+        return replace(context, inform=partial(self._tell, "Normal"), csi=shared.csi, local=shared.local_volumes)
 
     async def volume_statistics(self) -> list[dict[str, Any]]:
         return [] if self._cleaned else await self._volumes.statistics()

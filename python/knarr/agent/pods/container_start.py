@@ -13,7 +13,7 @@ from knarr.kits import tree
 
 from ..images.pull import ImageError, Images, Tell
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
-from ..volumes import PodVolumes
+from ..volumes import MountLost, PodVolumes
 from . import isolation
 from .env import ConfigError, not_utf8
 from .podspec import (
@@ -101,6 +101,9 @@ class ContainerStarter:
                 spec = isolation.enforce(pod, container, spec, support)
                 if spec.security.selinux is not None and not support.runtime_selinux:
                     tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
+        except MountLost as error:
+            tell("Warning", "FailedMount", str(error))
+            raise StartFailed("CreateContainerConfigError", str(error)) from None
         except (ConfigError, OSError, RuntimeCallError) as error:
             tell("Warning", "Failed", f"Error: {error}")
             raise StartFailed("CreateContainerConfigError", str(error)) from None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from knarr.client.protocol import Client
@@ -13,6 +12,7 @@ from knarr.client.protocol import Client
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups
 from ..images.pull import Images
+from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
@@ -42,7 +42,7 @@ class Shared:
     ended_unseen: Callable[[str], bool]
     look: Callable[[Worker, str], Coroutine[Any, Any, None]]
     hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
-    volumes_dir: Path
+    local_volumes: LocalVolumes
     logs: LogCollector
     mounts: bool = True
     csi: CsiManager | None = None

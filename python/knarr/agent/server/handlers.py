@@ -23,16 +23,16 @@ import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, Protocol
 
 from knarr.client import ApiError
-from knarr.kits import prometheus, tree
+from knarr.kits import prometheus
 from knarr.kits.log_query import LogQuery
 from knarr.kits.process_metrics import process_metrics
 
 from ..host import disk_io
 from ..host.cgroups import Cgroups
+from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.status import Machine
 from ..pods.container_start import log_path
@@ -90,8 +90,8 @@ class PodView(Protocol):
 
 
 class Handlers:
-    """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes_dir:
-    where `local-path` volumes are."""
+    """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes:
+    those of the class `local-path`."""
 
     def __init__(
         self,
@@ -100,11 +100,11 @@ class Handlers:
         pods: Callable[[], Sequence[PodView]],
         machine: Callable[[], Machine],
         own_metrics: Callable[[], str],
-        volumes_dir: Path,
+        volumes: LocalVolumes,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
         self._machine, self._own_metrics = machine, own_metrics
-        self._volumes_dir = volumes_dir
+        self._volumes = volumes
         self._started = time.time()
         self._health_checks = 0
         self.configz: Mapping[str, Any] = {}
@@ -213,15 +213,15 @@ class Handlers:
 
     async def _remove_volume(self, name: str) -> Whole:
         """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""
-        folder = self._volumes_dir / name
-        if folder.parent != self._volumes_dir or name in (".", ".."):
+        volumes = self._volumes
+        if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")
         try:
-            if folder.exists():
-                metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
-                if RELEASED + name not in (metadata.get("annotations") or {}):
-                    return _text(403, f"volume {name} has not been released")
-                await in_disk_thread(lambda: tree.remove(folder))
+            metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
+            if RELEASED + name in (metadata.get("annotations") or {}):
+                await in_disk_thread(lambda: volumes.remove(name))
+            elif await in_disk_thread(lambda: bool(volumes.record(name) or volumes.copies(name))):
+                return _text(403, f"volume {name} has not been released")
         except (ApiError, OSError) as error:
             return _text(500, f"cannot remove volume {name}: {error}")
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})

@@ -42,6 +42,10 @@ __all__ = [
 ]
 
 
+class MountLost(ConfigError):
+    """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
+
+
 def make(volume: Mapping[str, Any], context: Context) -> Volume:
     """Raises VolumeError for an unsupported volume type."""
     name = volume["name"]
@@ -178,6 +182,7 @@ class PodVolumes:
             volume = self._volumes[mount["name"]]
             if isinstance(volume, Claim) and volume.is_block:
                 raise ConfigError(f"volume {mount['name']} has volumeMode Block, but is specified in volumeMounts")
+            self._verify(mount["name"])
             host = root = self._root(mount["name"])
             part = wanted_subpath(self._context.pod, container, mount, sources)
             if part:
@@ -214,6 +219,15 @@ class PodVolumes:
                 raise ConfigError(f"volume {name} has volumeMode Filesystem, but is specified in volumeDevices")
             made.append(Device(device["devicePath"], str(volume.path), "r" if volume.read_only else "mrw"))
         return tuple(made)
+
+    def _verify(self, name: str) -> None:
+        volume = self._volumes[name]
+        if self._context.files and isinstance(volume, Claim | HostPath):
+            try:
+                volume.verify()
+            except (VolumeError, OSError) as error:
+                message = f'MountVolume.SetUp failed for volume "{name}" : {error}'
+                raise MountLost(message) from None
 
     def _root(self, name: str) -> Path:
         """Where containers get a volume from. A hostPath propagates mounts only if the host has set it up so."""

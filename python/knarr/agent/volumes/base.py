@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from knarr._released import earlier_order
 
+from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
 
 if TYPE_CHECKING:
@@ -66,7 +67,8 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 @earlier_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
-    """The inputs of a volume. sources(): the current objects. volumes_dir: where this node keeps its own volumes.
+    """The inputs of a volume. sources(): the current objects. local: the node's `local-path` volumes.
+    volumes_dir: instead of `local`, their directory, which is directly in the data directory.
     mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message), inform:
     record an Event. is_in_use(claim): whether another pod runs with it."""
 
@@ -82,6 +84,7 @@ class Context:
     is_in_use: Callable[[str], bool] = lambda _claim: False
     inform: Callable[[str, str], None] = lambda _reason, _message: None
     csi: CsiManager | None = None
+    local: LocalVolumes | None = None
 
     @property
     def fs_group(self) -> int | None:

@@ -1,20 +1,18 @@
 """persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to: a path on this node, or a CSI or
 NFS volume.
 
-A folder below the agent's own `volumes` is created at its first use; the class `local-path` keeps its volumes there.
+The directory of a `local-path` volume is created at its first use, and never again; see local_volumes.py.
 """
 
 from __future__ import annotations
 
 import math
-import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.kits import tree
-
+from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
 from .base import Budget, Context, VolumeError
 from .csi.volume import CsiVolume
@@ -27,6 +25,8 @@ NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
 OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
 GROUP_ANNOTATION = "pv.beta.kubernetes.io/gid"
+PROVISIONED_BY = ("pv.kubernetes.io/provisioned-by", "knarr.dev/local-path")
+CREATED_ANNOTATION = "knarr.dev/directory-created"
 SUPPORTED_OPTIONS = {"ro", "rw", "defaults"}
 PROTECTIVE_OPTIONS = {
     *("noexec", "nosuid", "nodev", "nosymfollow", "user", "users", "owner", "group"),
@@ -34,6 +34,16 @@ PROTECTIVE_OPTIONS = {
 }
 """A pod must not run without these, and runc may clear them when it mounts the directory in a container. All others
 are hints such as noatime, or options of a file system, which a bind mount ignores in Kubernetes too."""
+
+
+def _has_run(status: Mapping[str, Any]) -> bool:
+    """Whether the pod has had a real container, which it gets only after all of its claims are mounted."""
+    for each in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
+        previous = (each.get("lastState") or {}).get("terminated") or {}
+        container = each.get("containerID") or previous.get("containerID")
+        if container and not container.startswith("hollow://"):
+            return True
+    return False
 
 
 class Claim:
@@ -72,7 +82,7 @@ class Claim:
             source.setup()
             self.path = source.path
         elif "local" in spec:
-            self.path, self.managed = Path(spec["local"]["path"]), not self.read_only
+            self.managed = not self.read_only
             self._setup_local()
         else:
             kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NO_SOURCES]
@@ -129,15 +139,31 @@ class Claim:
             self._context.warn("MountOptionsIgnored", text)
         self.read_only = self.read_only or "ro" in options
 
+    def verify(self) -> None:
+        """Before each container: a runtime would create a directory that has gone since the setup. Blocks. Raises
+        VolumeError, OSError."""
+        if "local" in self.source:
+            self._find_local(was_created=True)
+        elif "hostPath" in self.source:
+            HostPath(self.source["hostPath"]).verify()
+
+    def _find_local(self, was_created: bool) -> None:
+        context, path, metadata = self._context, Path(self.source["local"]["path"]), self._volume["metadata"]
+        annotations = metadata.get("annotations") or {}
+        local = context.local
+        if local is None and context.volumes_dir is not None:
+            local = LocalVolumes(context.volumes_dir.parent, default_name=context.volumes_dir.name)
+        is_provisioned = PROVISIONED_BY in annotations.items() and path.name == metadata["name"]
+        if local is not None and (is_provisioned or local.owns(path)):
+            path = local.open(path, Record.of(self.source), was_created or CREATED_ANNOTATION in annotations)
+        elif not path.is_dir():
+            raise VolumeError(f'local volume "{metadata["name"]}": path "{path}" does not exist')
+        self.path = path
+
     def _setup_local(self) -> None:
         context = self._context
-        if self.path.parent == context.volumes_dir and not self.path.exists():
-            context.volumes_dir.mkdir(parents=True, exist_ok=True)
-            # Writable, whatever user the pod runs as, also after a power cut.
-            with tree.directory(context.volumes_dir, [self.path.name], 0o777) as created:
-                os.fsync(created)
-        if not self.path.is_dir():
-            raise VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{self.path}" does not exist')
+        # Earlier releases kept no record, but a pod that has run shows that its volumes existed.
+        self._find_local(was_created=_has_run(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
             return  # a reader or a second pod, such as a backup, must not change the files of a running database
         own_persistent(self.path.resolve(), context)

@@ -51,6 +51,11 @@ class HostPath:
         if not good:
             raise VolumeError(f"hostPath type check failed: {self.path} is not {what}")
 
+    def verify(self) -> None:
+        """Before each container: a runtime would create a directory in place of a missing path. Raises VolumeError."""
+        if not self._kind.endswith("OrCreate"):
+            self.setup()
+
     def renew_at(self) -> float:
         return math.inf
 

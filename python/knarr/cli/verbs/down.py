@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
+from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load, remembered, resolved
 
@@ -12,9 +13,18 @@ from knarr.cluster.config import load, remembered, resolved
 @click.command()
 @options.data_dir
 @click.option("--purge", is_flag=True, help="Delete the data too.")
-def command(data_dir: str | None, purge: bool) -> None:
-    """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given."""
+@click.option("--yes", is_flag=True, help="With --purge: do not ask.")
+def command(data_dir: str | None, purge: bool, yes: bool) -> None:
+    """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given.
+
+    With --purge, lists what is affected, and asks on a terminal.
+    """
     directory = resolved(data_dir)
     if not remembered(directory) and lifecycle.down_lost(directory, lifecycle.say_on_stderr):
         return
-    lifecycle.down(load(directory), lifecycle.say_on_stderr, purge)
+    if purge:
+        from knarr.cluster import deletion
+
+        deletion.purge(directory, lifecycle.say_on_stderr, None if yes else confirm_on_terminal)
+    else:
+        lifecycle.down(load(directory), lifecycle.say_on_stderr)

@@ -5,12 +5,23 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
+from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import group, lifecycle
 from knarr.cluster.config import load
 
 
 @click.command()
 @options.data_dir
-def command(data_dir: str | None) -> None:
-    """Drain this host, remove it from the cluster, and delete its data."""
-    group.leave(load(data_dir), lifecycle.say_on_stderr)
+@click.option("--yes", is_flag=True, help="Do not ask.")
+def command(data_dir: str | None, yes: bool) -> None:
+    """Drain this host, remove it from the cluster, and delete its data.
+
+    Lists what is affected, and asks on a terminal. Volumes are kept unless their policy is known to be Delete.
+    """
+    config = load(data_dir)
+
+    def confirm() -> None:
+        if not yes:
+            confirm_on_terminal(f"Remove {config.node_name} from the cluster, and delete this data?")
+
+    group.leave(config, lifecycle.say_on_stderr, confirm)

@@ -62,6 +62,7 @@ def for_cluster(config: Config) -> None:
         cluster_domain=config.cluster_domain,
         resolv_conf=Path(config.resolv_conf or AgentConfig.resolv_conf),
         dns_stub_domains=node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, dns),
+        volumes_path=Path(config.volumes_dir) if config.volumes_dir else None,
         pod_routing=config.pod_routing,
         cni_bin_dirs=(config.cni_bin_dir,) if config.cni_bin_dir else AgentConfig.cni_bin_dirs,
         logs=log_config.log_settings(config),

@@ -106,6 +106,8 @@ class Node(NamedTuple):
     revision: int
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     folder: Annotated[str | None, "metadata.annotations['knarr.dev/volumes']"]
+    created_volumes: Annotated[str | None, "metadata.annotations['knarr.dev/created-volumes']"]
+    runtime: Annotated[str | None, "status.nodeInfo.containerRuntimeVersion"]
     port: Annotated[int | None, "status.daemonEndpoints.kubeletEndpoint.Port"]
 
 

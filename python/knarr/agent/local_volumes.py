@@ -1,0 +1,234 @@
+"""The directories of a node's `local-path` volumes: where they are, and which ones the node has had.
+
+    DIR/volumes/NAME, VOLUMES-DIR/NAME    a volume. It is created once, and found by its name
+    DIR/volumes/.knarr-disk, ...          a random id, which tells a mounted disk from its empty mount point
+    DIR/volume-records/NAME.json          a `Record`. It is apart from the volumes, so it outlasts their disk
+    DIR/volume-records/volumes-dir        the last VOLUMES-DIR that got an id
+
+Knows nothing of the API, so `knarr reset` can use it on a stopped host. Everything here blocks.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import shlex
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields, replace
+from pathlib import Path
+from typing import Any
+
+from knarr.kits import tree
+from knarr.kits.paths import make_directory, sync_directory, write_atomic
+
+log = logging.getLogger(__name__)
+
+DEFAULT_DIRECTORY = "volumes"
+RECORDS_DIRECTORY = "volume-records"
+DISK_ID = ".knarr-disk"
+
+
+class VolumeUnavailable(OSError):
+    """The message has the cause and its cures. `knarr why` recognizes it by "; to fix: "."""
+
+    def __init__(self, name: str, cause: str, cure: str) -> None:
+        super().__init__(f'local volume "{name}": {cause}; to fix: {cure}')
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """directory: the volume's parent; "" for the default, which moves with the data directory. disk: the id there.
+    claim (NAMESPACE/NAME), size, policy: as of the last mount. Unknown values are ""."""
+
+    directory: str = ""
+    disk: str = ""
+    claim: str = ""
+    size: str = ""
+    policy: str = ""
+
+    @classmethod
+    def of(cls, spec: Mapping[str, Any]) -> Record:
+        """The details in the spec of a PersistentVolume."""
+        claim = spec.get("claimRef") or {}
+        return cls(
+            claim=f"{claim.get('namespace', '')}/{claim['name']}" if claim.get("name") else "",
+            size=(spec.get("capacity") or {}).get("storage", ""),
+            policy=spec.get("persistentVolumeReclaimPolicy", ""),
+        )
+
+
+class LocalVolumes:
+    """directory: where new volumes go; None: the default. `changed()` is called from any thread when `names` has
+    changed."""
+
+    def __init__(self, data_dir: Path, directory: Path | None = None, default_name: str = DEFAULT_DIRECTORY) -> None:
+        self.default = data_dir.resolve() / default_name
+        self.records = data_dir.resolve() / RECORDS_DIRECTORY
+        self.directory = self.default if directory is None or directory == data_dir / default_name else directory
+        self.changed: Callable[[], object] = lambda: None
+        self._lock = threading.Lock()
+
+    def names(self) -> list[str]:
+        """The volumes that this node has had and not removed, whether or not they are there now."""
+        return sorted(file.stem for file in self.records.glob("*.json"))
+
+    def record(self, name: str) -> Record | None:
+        """A damaged record still shows that the volume was created."""
+        try:
+            saved = json.loads(self._record_file(name).read_bytes())
+            return Record(**{each.name: str(saved.get(each.name, "")) for each in fields(Record)})
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+        except (OSError, ValueError, AttributeError):
+            return Record()
+
+    def expected(self, name: str) -> Path:
+        """Where a volume was last seen, or would be created."""
+        record = self.record(name)
+        return (self.directory if record is None else Path(record.directory or self.default)) / name
+
+    def copies(self, name: str) -> list[Path]:
+        """The directories with this volume's name. There are several if somebody has copied it."""
+        found: list[Path] = []
+        for path in self._places(name):
+            if path.is_dir() and not any(map(path.samefile, found)):
+                found.append(path)
+        return found
+
+    def owns(self, path: Path) -> bool:
+        """Whether this path is directly in a directory for volumes."""
+        return path.name != ".." and path.parent in (self.default, self.default.resolve(), self.directory.resolve())
+
+    def scan(self) -> None:
+        """At a start: record the volumes that an earlier release has created, and those that were moved. Unknown
+        entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
+        with self._lock:
+            if self.directory != self.default and not self._is_disk_absent():
+                self._mark_directory()
+            for name in {*self.names(), *(path.name for path in self.default.glob("pvc-*"))}:
+                if len(copies := self.copies(name)) == 1:
+                    self._save(copies[0], self.record(name) or Record())
+
+    def open(self, provisioned: Path, details: Record, was_created: bool) -> Path:
+        """The directory of a volume, which is created if it never existed. provisioned: its path according to the API.
+        was_created: whether the cluster knows that it existed. Raises OSError."""
+        name = provisioned.name
+        with self._lock:
+            is_recorded = self.record(name) is not None
+            path = self._only_copy(name)
+            if path is None and not is_recorded and provisioned.is_dir():
+                path = provisioned  # the host has joined again with other directories
+            if path is None and (is_recorded or was_created):
+                raise self._missing(name, provisioned)
+            if path is None:
+                path = self._create(name)
+                self._save(path, details)
+                return path
+            try:
+                self._save(path, details)
+            except OSError as error:  # a full disk must not keep a pod from the data that it has
+                log.warning("could not record a volume: name=%s error=%s", name, error)
+            return path
+
+    def remove(self, name: str) -> None:
+        """Delete a volume and its record. Raises OSError, also if its data may be on a disk that is absent."""
+        with self._lock:
+            path, record = self._only_copy(name), self.record(name)
+            if path is not None and record is not None:
+                with suppress(OSError):  # for the next attempt, if this one is interrupted
+                    self._save(path, record)
+        if path is not None:
+            tree.remove(path)
+        elif not self._is_gone(name, record):
+            cause = f"the disk of {self.expected(name).parent} is not mounted, or was replaced"
+            raise VolumeUnavailable(name, cause, f"mount it; if it is lost for good, run `kubectl delete pv {name}`")
+        if record is not None:
+            self.forget(name)
+
+    def forget(self, name: str) -> None:
+        self._record_file(name).unlink(missing_ok=True)
+        self.changed()
+
+    def _record_file(self, name: str) -> Path:
+        return self.records / f"{name}.json"
+
+    def _places(self, name: str) -> list[Path]:
+        return [self.expected(name), self.directory / name, self.default / name]
+
+    def _only_copy(self, name: str) -> Path | None:
+        copies = self.copies(name)
+        if len(copies) > 1:
+            cause = f"it exists twice, as {copies[0]} and as {copies[1]}"
+            raise VolumeUnavailable(name, cause, "rename the copy that is not to be used")
+        return copies[0] if copies else None
+
+    def _missing(self, name: str, provisioned: Path) -> VolumeUnavailable:
+        path = self.expected(name)
+        origin = "" if path == provisioned else f" (it was provisioned as {provisioned})"
+        return VolumeUnavailable(
+            name,
+            f"its directory {path} is missing{origin}. It was used before, so it is not created again",
+            "on that node, mount its disk, or move or restore the directory to that path; the pod then starts by"
+            f" itself. Only if the data is lost for good, start empty with `mkdir -p -m 777 {shlex.quote(str(path))}`",
+        )
+
+    def _is_gone(self, name: str, record: Record | None) -> bool:
+        """Whether a volume that was not found is known not to be on an absent disk."""
+        if record is None:
+            return not self._is_disk_absent()
+        return bool(record.disk) and any(_read(path.with_name(DISK_ID)) == record.disk for path in self._places(name))
+
+    def _is_disk_absent(self) -> bool:
+        """Whether VOLUMES-DIR does not exist, or has lost its id."""
+        if self.directory == self.default:
+            return False
+        had_id = _read(self.records / "volumes-dir") == str(self.directory)
+        return not ((self.directory / DISK_ID).exists() if had_id else self.directory.is_dir())
+
+    def _mark_directory(self) -> None:
+        _disk_id(self.directory)
+        if _read(self.records / "volumes-dir") != str(self.directory):
+            make_directory(self.records, 0o700)
+            write_atomic(self.records / "volumes-dir", bytes(self.directory), 0o600)
+
+    def _create(self, name: str) -> Path:
+        if self._is_disk_absent():
+            marker = shlex.quote(str(self.directory / DISK_ID))
+            cause = f"the disk of {self.directory} (volumes-dir) is not mounted, or was replaced"
+            cure = f"on that node, mount it. If it is a new disk, create that directory and run `touch {marker}`"
+            raise VolumeUnavailable(name, cause, cure)
+        if self.directory == self.default:
+            make_directory(self.default)
+        else:
+            self._mark_directory()
+        # Writable, whatever user the pod runs as, also after a power cut.
+        with tree.directory(self.directory.resolve(), [name], 0o777) as created:
+            os.fsync(created)
+        sync_directory(self.directory)
+        return self.directory / name
+
+    def _save(self, path: Path, details: Record) -> None:
+        directory = "" if path.parent == self.default else str(path.parent)
+        record = replace(details, directory=directory, disk=_disk_id(path.parent))
+        if record != self.record(path.name):
+            make_directory(self.records, 0o700)
+            write_atomic(self._record_file(path.name), json.dumps(asdict(record)).encode(), 0o600)
+            self.changed()
+
+
+def _disk_id(directory: Path) -> str:
+    """The id of a directory for volumes. It gets one if it has none."""
+    if not (found := _read(directory / DISK_ID)):
+        found = os.urandom(8).hex()
+        write_atomic(directory / DISK_ID, found.encode())
+    return found
+
+
+def _read(file: Path) -> str:
+    try:
+        return file.read_text(errors="replace")
+    except (FileNotFoundError, NotADirectoryError):
+        return ""

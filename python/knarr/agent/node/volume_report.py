@@ -1,0 +1,48 @@
+"""Lists the node's `local-path` volumes in an annotation of its Node.
+
+A node may not write PersistentVolumes. The provisioner reads this list, and records on each volume that its directory
+exists, which then outlasts the node's own records.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+from knarr.client.protocol import Client
+from knarr.kits.tasks import Latch, report_healthy
+
+from ..local_volumes import LocalVolumes
+from ..volumes import in_disk_thread
+from .status import NODES
+
+ANNOTATION = "knarr.dev/created-volumes"
+
+
+class VolumeReport:
+    def __init__(self, client: Client, node_name: str, volumes: LocalVolumes) -> None:
+        self._client, self._node_name, self._volumes = client, node_name, volumes
+        self._reported = ""
+        self._due = Latch()
+
+    def seen(self, node: Mapping[str, Any]) -> None:
+        """The Node may have lost the list, for example because it was created again."""
+        reported = (node["metadata"].get("annotations") or {}).get(ANNOTATION, "")
+        if reported != self._reported:
+            self._reported = reported
+            self._due.set()
+
+    async def run(self) -> None:
+        """Raises ApiError, OSError."""
+        loop = asyncio.get_running_loop()
+        self._volumes.changed = lambda: loop.call_soon_threadsafe(self._due.set)
+        await in_disk_thread(self._volumes.scan)
+        while True:
+            names = ",".join(await in_disk_thread(self._volumes.names))
+            if names != self._reported:
+                patch = {"metadata": {"annotations": {ANNOTATION: names or None}}}
+                await self._client.patch(NODES, self._node_name, patch)
+                self._reported = names
+            report_healthy()
+            await self._due.wait()
