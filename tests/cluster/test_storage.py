@@ -47,7 +47,12 @@ def test_data_outlives_its_pods_and_goes_with_its_claim(real: HostCluster) -> No
         folder = real.data_dir / "volumes" / claim["spec"]["volumeName"]
         assert (folder / "file").read_text() == "kept\n"
         real.ok("delete", "-n", "storage", "pod", "writer")
+        eventually(lambda: "knarr.dev/directory-created" in real.ok("get", "pv", folder.name, "-o", "json"))
+        away = folder.rename(real.data_dir / "away")
         real.ok("apply", "-n", "storage", "-f", "-", stdin=pod("reader", "cat /data/file; sleep 3600"))
+        eventually(lambda: f"{folder.name} is missing" in real.ok("get", "events", "-n", "storage"))
+        assert not folder.exists()
+        away.rename(folder)
         real.ok("wait", "-n", "storage", "pod/reader", "--for=condition=Ready", "--timeout=120s")
         assert eventually(lambda: real.ok("logs", "-n", "storage", "reader")) == "kept\n"
         real.ok("delete", "-n", "storage", "pvc", "data", "--wait=false")

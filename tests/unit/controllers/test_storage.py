@@ -303,3 +303,28 @@ def test_the_parameters_of_a_class_are_reported_as_ignored() -> None:
     w.settle()
     assert ("ParametersIgnored", 'the parameters nodePath of StorageClass "local-path" have no effect') in w.events
     assert len(w.of(VOLUMES)) == 1
+
+
+@pytest.mark.parametrize(("lister", "is_marked"), [("n1", True), ("n2", False)])
+def test_a_volume_is_marked_for_good_once_its_own_node_lists_it(lister: str, is_marked: bool) -> None:
+    w = world()
+    name = f"pvc-{claim(w, 'c', **CHOSEN)['metadata']['uid']}"
+    w.settle()
+    for listed in (f"other,{name}", ""):
+        w.put(NODES, {"metadata": {"name": lister, "annotations": {"knarr.dev/created-volumes": listed}}})
+        w.settle()
+        assert (local_path.CREATED in w.of(VOLUMES)[0]["metadata"]["annotations"]) is is_marked
+
+
+@pytest.mark.parametrize(
+    ("phase", "started", "is_marked"), [("Running", 2999, True), ("Pending", 2999, False), ("Succeeded", 1960, False)]
+)
+def test_a_volume_is_marked_once_a_pod_has_run_with_it(phase: str, started: int, is_marked: bool) -> None:
+    w = world()
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]}
+    status = {"phase": phase, "startTime": f"{started}-01-01T00:00:00Z"}
+    w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec, "status": status})
+    w.settle()
+    assert (local_path.CREATED in w.of(VOLUMES)[0]["metadata"]["annotations"]) is is_marked

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
+from knarr.agent.local_volumes import VolumeUnavailable
 from knarr.client.errors import Forbidden
 from knarr.client.wire import finish
 from knarr.client.workloads import PODS
@@ -81,3 +82,13 @@ def test_a_failed_or_pending_pod_always_has_a_finding(diagnoses):
         for pod, diagnosis in steps:
             if pod["status"]["phase"] in ("Failed", "Pending"):
                 assert diagnosis.status != "healthy" and diagnosis.findings, name
+
+
+def test_a_missing_local_volume_is_reported_with_its_cure():
+    spec = {"nodeName": "n", "containers": [{"name": "c"}], "volumes": [{"name": "v", "ephemeral": {}}]}
+    metadata = {"name": "recorded", "namespace": "cases", "uid": "u", "creationTimestamp": TIME}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec, "status": {"phase": "Running"}}
+    error = VolumeUnavailable("pvc-1", "it is missing", "mount its disk")
+    client = Recorded({"pod": pod, "events": [f"Warning FailedMount: {error}"]})
+    (finding,) = finish(diagnose(client, PODS, "recorded", "cases")).findings
+    assert (finding.reason, finding.hint) == ("VolumeUnavailable", "mount its disk")

@@ -1,0 +1,109 @@
+"""Goal: commands that delete a host's data say what that affects, ask only where somebody can answer, and `leave` keeps
+what may be needed. Method: data directories of stopped hollow hosts, a fake API, and a pseudo-terminal."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+from knarr.agent.local_volumes import LocalVolumes, Record
+from knarr.client.errors import Forbidden
+from knarr.cluster import deletion
+from knarr.cluster.config import Config, load, settle
+from knarr.cluster.prepare import make_data_dir
+from knarr.cluster.refusal import Refusal
+
+
+def host(data_dir: Path, *volumes: str, **settings: Any) -> Config:
+    config = Config(str(data_dir), "a", "127.0.0.1", runtime="hollow", **settings)
+    config.save()
+    local = LocalVolumes(data_dir, Path(config.volumes_dir) if config.volumes_dir else None)
+    for name in volumes:
+        details = Record(claim=f"ns/{name}", size="1Gi", policy="Delete")
+        (local.open(local.directory / name, details, was_created=False) / "rows").touch()
+    return config
+
+
+def test_a_stopped_host_lists_what_it_would_lose(tmp_path: Path) -> None:
+    config, said = host(tmp_path, "pvc-1"), list[str]()
+    for path in ("volumes/pvc-old", "backups/one.tar", "replaced/then"):
+        (tmp_path / path).mkdir(parents=True)
+    config.paths.masters.write_text('["127.0.0.1:6443", "127.0.0.2:6443"]')
+    deletion.announce(config, said.append)
+    for expected in (
+        "pvc-1: claim ns/pvc-1, size 1Gi, 0 KiB used, policy Delete when last mounted",
+        "pvc-old: claim unknown",
+        "backups/one.tar",
+        "replaced/then",
+        "127.0.0.2:6443 (master",
+    ):
+        assert expected in "\n".join(said)
+
+
+def test_leave_deletes_only_volumes_whose_policy_is_delete_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def respond(_config: Config, _method: str, path: str, **_options: Any) -> dict[str, Any]:
+        name = path.rpartition("/")[2]
+        if name == "unreadable":
+            raise Forbidden(403, "Forbidden", path)
+        return {"spec": {"local": {"path": f"/v/{name}"}, "persistentVolumeReclaimPolicy": name.title()}}
+
+    monkeypatch.setattr(deletion, "call", respond)
+    data_dir, said = tmp_path / "data", list[str]()
+    config = host(data_dir, "delete", "retain", "unreadable", role="node", join="127.0.0.2:6443")
+    doomed = deletion.announce(config, said.append, leaving=True)
+    (data_dir / "volumes" / "newer").mkdir()
+    deletion.delete_after_leaving(config, doomed, said.append)
+    assert [each.path.name for each in deletion.volumes_in(data_dir)] == ["newer", "retain", "unreadable"]
+    assert (data_dir / "volumes/retain/rows").exists() and f"{data_dir}/volumes/retain" in said[-2]
+    assert not config.paths.config.exists()
+    make_data_dir(config.paths)  # as `join` does
+    said.clear()
+    deletion.purge(str(data_dir), said.append, None)
+    assert "claim ns/retain" in "\n".join(said) and not data_dir.exists()
+
+
+def test_volumes_outside_the_data_directory_are_kept(tmp_path: Path) -> None:
+    (tmp_path / "disk").mkdir()
+    config, said = host(tmp_path / "data", "pvc-1", volumes_dir=str(tmp_path / "disk")), list[str]()
+    deletion.purge(config.data_dir, said.append, None)
+    assert f"will be kept:\n  {tmp_path}/disk/pvc-1" in "\n".join(said)
+    assert (tmp_path / "disk/pvc-1/rows").exists() and not config.paths.data_dir.exists()
+
+
+@pytest.mark.parametrize(("name", "problem"), [("absent", "is not a directory"), ("data/x", "in the data directory")])
+def test_only_a_new_volumes_dir_must_be_usable(tmp_path: Path, name: str, problem: str) -> None:
+    config = host(tmp_path / "data", volumes_dir=str(tmp_path / "unmounted"))
+    assert load(config.data_dir).volumes_dir == config.volumes_dir
+    with pytest.raises(Refusal, match=problem):
+        settle(config.data_dir, {"volumes_dir": str(tmp_path / name)})
+    assert not (tmp_path / name).exists()
+
+
+@pytest.mark.parametrize(
+    ("command", "terminals", "answer", "is_deleted"),
+    [
+        ("down --purge", ("stdin", "stderr"), "n", False),
+        ("down --purge", ("stdin", "stderr"), "y", True),
+        ("down --purge --yes", ("stdin", "stderr"), "n", True),
+        ("down --purge", ("stdin",), "n", True),
+        ("down --purge", (), "n", True),
+        ("reset", (), "n", False),
+        ("reset", (), "y", True),
+    ],
+)
+def test_who_is_asked(tmp_path: Path, command: str, terminals: tuple[str, ...], answer: str, is_deleted: bool) -> None:
+    config, line = host(tmp_path / "data", "pvc-1"), f"{answer}\n".encode()
+    keyboard, terminal = os.openpty()
+    try:
+        os.write(keyboard, line)
+        streams: dict[str, Any] = dict.fromkeys(terminals, terminal) if terminals else {"input": line}
+        arguments = [sys.executable, "-m", "knarr", *command.split(), "--data-dir", config.data_dir]
+        done = subprocess.run(arguments, **streams, check=False, timeout=120)
+    finally:
+        os.close(keyboard)
+        os.close(terminal)
+    assert (done.returncode == 0, not config.paths.data_dir.exists()) == (is_deleted, is_deleted)
