@@ -8,6 +8,7 @@ import json
 import os
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.paths import short_id
+
+from tests.polling import eventually
 
 from .accidents import ACCIDENTS, sequence
 from .faults import FAULTS, faulty_copy
@@ -73,7 +76,9 @@ def worker(options: Options) -> Iterator[subprocess.Popen[str]]:
     folder = Path(tempfile.mkdtemp(prefix="", dir=options.folder))
     command = [*ISOLATED, sys.executable, "-c", WORKER, json.dumps(dataclasses.asdict(options)), str(folder)]
     try:
-        with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, start_new_session=True
+        ) as process:
             yield process
     finally:
         remove_cgroups(folder)
@@ -85,8 +90,13 @@ def remove_cgroups(folder: Path) -> None:
     names = {f"knarr-{short_id(str(folder / place / 'disk' / 'knarr'), name)}" for place in HOSTS for name in HOSTS}
     for base, _, _ in os.walk(CGROUPS, topdown=False):
         if names.intersection(Path(base).parts):
-            with suppress(FileNotFoundError):
-                os.rmdir(base)
+            eventually(lambda base=base: is_removed(base))  # after a kill, its processes may still be ending
+
+
+def is_removed(cgroup: str) -> bool:
+    with suppress(OSError):
+        os.rmdir(cgroup)
+    return not os.path.exists(cgroup)
 
 
 @dataclasses.dataclass
@@ -98,22 +108,32 @@ class Drill:
     seeds: list[int]
     passed: list[int] = dataclasses.field(default_factory=list)
     failed: list[int] = dataclasses.field(default_factory=list)
+    workers: list[subprocess.Popen[str]] = dataclasses.field(default_factory=list)
+    stopped: bool = False
     lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
+
+    def stop(self) -> None:
+        self.stopped = True
+        for process in self.workers:
+            process.kill()
 
     def take(self) -> int | None:
         with self.lock:
-            return self.seeds.pop(0) if self.seeds else None
+            return self.seeds.pop(0) if self.seeds and not self.stopped else None
 
     def job(self) -> None:
         """Use one cluster until a sequence fails on it, then a new one."""
         while (seed := self.take()) is not None:
             with worker(self.options) as process:
                 assert process.stdin and process.stdout
+                self.workers.append(process)
                 earlier: list[int] = []
                 while seed is not None:
                     print(seed, file=process.stdin, flush=True)
                     ended = {"failure": "the worker ended", "seconds": 0, "transcript": []}
                     result = json.loads(process.stdout.readline() or "null") or ended
+                    if self.stopped:
+                        return
                     self.report(seed, result, earlier)
                     earlier.append(seed)
                     seed = None if result["failure"] else self.take()
@@ -157,11 +177,10 @@ def main() -> int:
     jobs = [threading.Thread(target=drill.job) for _ in range(arguments.jobs)]
     for job in jobs:
         job.start()
-    try:
-        for job in jobs:
-            job.join()
-    finally:
-        drill.seeds.clear()  # after an interrupt, no job starts another cluster
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: drill.stop())
+    for job in jobs:
+        job.join()
     failed = f"; failed: {' '.join(map(str, sorted(drill.failed)))}" if drill.failed else ""
     print(f"{len(drill.passed)} of {arguments.sequences} sequences passed in {time.monotonic() - began:.0f} s{failed}")
     if not drill.failed:

@@ -56,7 +56,7 @@ def keep_logs(world: World, target: Path) -> None:
         folder.mkdir(parents=True)
         for file in (*host.data_dir.glob("logs/*.log"), *host.data_dir.glob("*.json")):
             shutil.copy(file, folder)
-    (target / "transcript.txt").write_text("\n".join(world.transcript) + "\n")
+    shutil.copy(world.folder / "transcript.txt", target)
 
 
 def main() -> None:

@@ -76,7 +76,11 @@ class World:
         return ("--runtime", self.options.runtime, "--eviction-hard", "memory.available<1Mi")
 
     def note(self, text: str) -> None:
-        self.transcript.append(f"{time.monotonic() - self.began:6.1f} {text}")
+        """Add to the transcript. The file shows what a drill is doing while it runs."""
+        line = f"{time.monotonic() - self.began:6.1f} {text}"
+        self.transcript.append(line)
+        with (self.folder / "transcript.txt").open("a") as file:
+            print(line, file=file)
 
     def run(self, host: Host, *words: str, seconds: float = COMMAND_SECONDS, answer: str | None = None) -> Done:
         """Run a command of knarr. answer: what is typed on its terminal; without one it has no terminal."""
