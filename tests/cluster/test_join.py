@@ -253,3 +253,13 @@ def test_the_name_of_a_live_node_is_free_only_after_its_lease_expires(master: Cl
     expired = json.dumps({"spec": {"renewTime": "2020-01-01T00:00:00.000000Z"}})
     master.ok("patch", "lease", "alive", "-n", "kube-node-lease", "-p", expired)
     assert request_certificates(master, "alive", "127.77.3.13")[0] == 200
+
+
+def test_a_host_that_has_left_joins_again_with_its_volumes(master: Cluster, folder: Path) -> None:
+    assert join(master, folder, "returning", "127.77.0.62").code == 0
+    volume = folder / "volumes" / "pvc-1"
+    volume.mkdir(parents=True)
+    done = run(KNARR, "leave", "--data-dir", folder, stdin="")
+    assert done.code == 0 and f"except for these volumes:\n  {volume}" in done.err, done
+    done = join(master, folder, "returning", "127.77.0.62")
+    assert done.code == 0 and volume.exists(), done
