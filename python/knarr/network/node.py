@@ -21,6 +21,7 @@ from knarr.network.proxy import Proxy
 from knarr.network.reach import PodRoutes
 from knarr.network.reconcile import reconcile
 from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP
+from knarr.network.service_routes import ServiceRoutes
 from knarr.network.services import Object
 from knarr.network.values import Warn
 from knarr.network.watches import NAMESPACES, Record, Watch
@@ -72,6 +73,7 @@ class NodeNetwork:
             client, record, node, services, self._dns, frozenset({address} if address else ()), own_node
         )
         self._routes = PodRoutes(client, record, node, config.cluster_cidr, config.pod_routing == "vxlan")
+        self._service_routes = ServiceRoutes(client, record, own_node)
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
         self._host_ports = HostPorts(config.bridge, config.cni_bin_dirs)
@@ -111,6 +113,7 @@ class NodeNetwork:
             start("network-policies", self._enforcer.run)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
+                start("service-routes", self._service_routes.run, critical=False)
             if own_network:
                 start("pod-routes", self._routes.run)
                 start("masquerading", partial(reconcile, self._repair_masquerading, nft.HINT, self._masquerading_due))
