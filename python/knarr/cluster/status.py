@@ -31,7 +31,6 @@ from knarr.cluster.supervisor import called, containerd_of, read_state
 from knarr.kits.process import Process
 
 FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
-LOW_BYTES = 64 << 20  # with less, it is the likely cause if something fails: a segment of the store's log has this size
 START = "start it with `knarr up`"
 
 
@@ -48,7 +47,7 @@ def status(config: Config) -> dict[str, Any]:
         "pressures": health.pressures(conditions),
     }
     node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
-    cause = next(filter(None, _causes(config, roles, ready)), None)
+    cause = next(filter(None, _causes(config, roles["supervisor"]["running"])), None)
     return {
         "dataDir": config.data_dir,
         "server": config.server_url,
@@ -93,11 +92,10 @@ def problem(found: dict[str, Any]) -> Refusal | None:
     )
 
 
-def _causes(config: Config, roles: dict[str, dict[str, Any]], ready: bool) -> Iterator[Refusal | None]:
+def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     """The problems that show as other failures, the most basic first."""
-    is_running = roles["supervisor"]["running"]
     yield _address_problem(config, is_running)
-    yield _space_problem(config, FULL_BYTES if ready and all(role["running"] for role in roles.values()) else LOW_BYTES)
+    yield _space_problem(config)
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
     yield _saved_refusal(config, is_running)
@@ -118,16 +116,15 @@ def _address_problem(config: Config, is_running: bool) -> Refusal | None:
     return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START)
 
 
-def _space_problem(config: Config, needed_bytes: int) -> Refusal | None:
+def _space_problem(config: Config) -> Refusal | None:
     for folder in (config.paths.data_dir, config.paths.store):
         with suppress(OSError):
             disk = os.statvfs(folder)
             free = disk.f_frsize * (disk.f_bfree if os.geteuid() == 0 else disk.f_bavail)
             has_no_inodes = disk.f_files and not disk.f_ffree
-            if has_no_inodes or (disk.f_blocks and free < needed_bytes):
-                left = "no inodes" if has_no_inodes else f"{free >> 20} MiB"
+            if has_no_inodes or (disk.f_blocks and free < FULL_BYTES):
                 hint = f"free some space there, but keep every file in {config.paths.store} and {config.paths.pki}"
-                return Refusal(f"the disk of {folder} is full: it has {left} left", hint)
+                return Refusal(f"the disk of {folder} {'has no inodes left' if has_no_inodes else 'is full'}", hint)
     return None
 
 
@@ -139,6 +136,8 @@ def _saved_refusal(config: Config, is_running: bool) -> Refusal | None:
     message, hint = saved[name].message, saved[name].hint
     if is_running:
         return Refusal(f"{name} cannot start: {message}", hint)
+    if str(config.paths.pki) in message:  # those files have just passed their check, so somebody has repaired them
+        return None
     starts = any(command in hint for command in ("knarr up", "knarr join"))
     return Refusal(f"the last start failed: {message}", hint if starts else f"{hint}; then {START}" if hint else START)
 

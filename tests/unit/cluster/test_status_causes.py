@@ -130,6 +130,11 @@ def test_the_refusal_of_the_last_start_is_shown_until_it_is_forgotten(master: Co
     assert "nothing is running" in told(master)
 
 
+def test_a_refusal_of_a_key_ends_when_the_key_is_back(master: Config) -> None:
+    failures.save_refusal(master, failures.UP, Refusal(f"{master.paths.pki}/ca.key is missing", "restore a backup"))
+    assert "nothing is running" in told(master)
+
+
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[1]", b'{"roles": {}, "supervisor": 3}', b'{"server": [1]}'])
 def test_damaged_records_are_ignored(master: Config, content: bytes) -> None:
     master.paths.run.mkdir()
