@@ -35,6 +35,7 @@ class Owner:
     def cure(self) -> None:
         """Returns once `knarr status` succeeds on each host that is not lost. Raises Violation."""
         world = self.world
+        world.check_disks()
         hosts = [host for host in world.hosts if not host.lost]
         suspects = [host for host in hosts if host in world.failed or not host.processes()]
         deadline, pause = time.monotonic() + DEADLINE_SECONDS, 1.0
@@ -117,6 +118,9 @@ class Owner:
                 return offered is not steps[0]
             self.tries[host, offered.words] += 1
             in_parallel(lambda place, commands=commands: world.attempt(place, *commands[place]), places)
+            again = world.failed.get(host)
+            if again and step.words[0] != "up" and complaint(again.err) == complaint(done.err):
+                raise Violation("health", f"the hint on {host.name} leads back to itself: {again.err.strip()}")
             if any(place in world.failed for place in places):
                 break
         return True

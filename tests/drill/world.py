@@ -82,7 +82,7 @@ class World:
         with (self.folder / "transcript.txt").open("a") as file:
             print(line, file=file)
 
-    def run(self, host: Host, *words: str, seconds: float = COMMAND_SECONDS, answer: str | None = None) -> Done:
+    def run(self, host: Host, *words: str, seconds: float = COMMAND_SECONDS, answer: str = "") -> Done:
         """Run a command of knarr. answer: what is typed on its terminal; without one it has no terminal."""
         place = ("--data-dir", str(host.data_dir))
         if words[0] in CLUSTER_COMMANDS:
@@ -90,8 +90,10 @@ class World:
         command = [*host.prefix, host.name, self.options.knarr, *words, *place]
         environment = os.environ | {"LD_PRELOAD": str(self.options.clock), "DRILL_CLOCK": str(host.clock_file)}
         began = time.monotonic()
-        done = _run(command, environment, seconds, answer)
-        said = done.err if words[0] in ("status", "token") else done.out + done.err
+        done = (
+            _run_on_terminal(command, environment, seconds, answer) if answer else _run(command, environment, seconds)
+        )
+        said = done.err if words[0] in ("status", "token") or "--help" in words else done.out + done.err
         lines = "".join(f"\n{'':9}{line}" for line in said.splitlines()[-12:])
         shown = ["join", *(["--master"] if "--master" in words else []), *words[1:3]] if words[0] == "join" else words
         self.note(f"{host.name}$ knarr {shlex.join(shown)}  [{done.code}, {time.monotonic() - began:.1f} s]{lines}")
@@ -276,21 +278,29 @@ def _occurrence(event: dict[str, Any]) -> tuple[str, str]:
     return event["metadata"]["uid"], event["metadata"]["resourceVersion"]
 
 
-def _run(command: list[str], environment: dict[str, str], seconds: float, answer: str | None) -> Done:
+def _run(command: list[str], environment: dict[str, str], seconds: float) -> Done:
     """The output goes to files, because a process that the command leaves behind would keep a pipe open."""
-    keyboard, terminal = pty.openpty()
     with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
-        if answer is not None:
-            os.write(keyboard, f"{answer}\n".encode())
-        stdin = subprocess.DEVNULL if answer is None else terminal
-        try:
-            done = subprocess.run(command, stdin=stdin, stdout=out, stderr=err, env=environment, timeout=seconds)
-            code = done.returncode
-        except subprocess.TimeoutExpired:
-            code = INTERRUPTED
-        finally:
-            os.close(keyboard)
-            os.close(terminal)
+        code = _exit_code(command, environment, seconds, subprocess.DEVNULL, out.fileno(), err.fileno())
         out.seek(0)
         err.seek(0)
         return Done(code, out.read(), err.read())
+
+
+def _run_on_terminal(command: list[str], environment: dict[str, str], seconds: float, answer: str) -> Done:
+    """For a command with little output: it must fit into the terminal's buffer."""
+    user, terminal = pty.openpty()
+    try:
+        os.write(user, f"{answer}\n".encode())
+        code = _exit_code(command, environment, seconds, terminal, terminal, terminal)
+        return Done(code, "", os.read(user, 65536).decode(errors="replace"))
+    finally:
+        os.close(user)
+        os.close(terminal)
+
+
+def _exit_code(command: list[str], environment: dict[str, str], seconds: float, stdin: int, out: int, err: int) -> int:
+    try:
+        return subprocess.run(command, stdin=stdin, stdout=out, stderr=err, env=environment, timeout=seconds).returncode
+    except subprocess.TimeoutExpired:
+        return INTERRUPTED
