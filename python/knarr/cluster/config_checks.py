@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
+import json
 import os
 import re
 from pathlib import Path
@@ -101,9 +102,7 @@ def check_node(config: Config) -> None:
 
 def check_volumes_dir(config: Config) -> None:
     """Raises Refusal for an unusable new value. A saved one passes, so that a host works while that disk is absent."""
-    from knarr.cluster.config import remembered
-
-    if config.volumes_dir is None or config.volumes_dir == remembered(config.data_dir).get("volumes_dir"):
+    if config.volumes_dir is None or config.volumes_dir == saved_volumes_dir(config):
         return
     directory, flag = Path(config.volumes_dir), f"--volumes-dir {config.volumes_dir}"
     if directory == config.paths.data_dir / "volumes":
@@ -114,6 +113,13 @@ def check_volumes_dir(config: Config) -> None:
         raise Refusal(f"{flag} is not a directory", "mount its disk and create it; knarr does not create it")
     if not os.access(directory, os.W_OK | os.X_OK):
         raise Refusal(f"{flag} cannot be written", "check its permissions, and that its disk is not read-only")
+
+
+def saved_volumes_dir(config: Config) -> object:
+    try:
+        return json.loads(config.paths.config.read_bytes())["volumes_dir"]
+    except (OSError, ValueError, KeyError, TypeError):  # config.py reports a damaged file
+        return None
 
 
 def checked_ranges(config: Config, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Config:

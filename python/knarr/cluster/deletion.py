@@ -172,7 +172,9 @@ def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> No
         if confirm is not None:
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")
-        lifecycle.down(config, say, purge=True)
+        lifecycle.down(config, say)
+        delete_data(config)
+        say(f"{directory} deleted")
         return
     volumes = volumes_in(data_dir)
     say(f"{directory} holds no cluster, only what `knarr leave` has kept.")

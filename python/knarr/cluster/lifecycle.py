@@ -315,8 +315,8 @@ def hear(reader: int, config: Config) -> bool:
     return True
 
 
-def down(config: Config, say: Callable[[str], None], purge: bool = False) -> None:
-    """Stop the servers, then remove the pods and the node's network. `purge` also deletes the data. Idempotent."""
+def down(config: Config, say: Callable[[str], None]) -> None:
+    """Stop the servers, then remove the pods and the node's network. Idempotent."""
     from knarr.cluster import node_netns
 
     with ExitStack() as stack:
@@ -328,9 +328,6 @@ def down(config: Config, say: Callable[[str], None], purge: bool = False) -> Non
         end_servers(config, say)
         if config.real or node_netns.recorded(config) is not None:
             end_node(config, node, say)
-    if purge:
-        delete_data(config)
-        say(f"{config.data_dir} deleted")
 
 
 def end_servers(config: Config, say: Callable[[str], None]) -> None:
@@ -407,13 +404,6 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
         paths.data_dir.rmdir()
     say(f"removed what was left of the cluster in {directory}")
     return True
-
-
-def delete_data(config: Config) -> None:
-    """See deletion.py, which a supervisor need not load."""
-    from knarr.cluster import deletion
-
-    deletion.delete_data(config)
 
 
 def status(config: Config) -> dict[str, Any]:
