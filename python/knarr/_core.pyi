@@ -38,7 +38,11 @@ class Store:
 
     @staticmethod
     def open(
-        path: str | PathLike[str], fsync: bool = True, member: dict[str, Any] | None = None, level: int | None = None
+        path: str | PathLike[str],
+        fsync: bool = True,
+        member: dict[str, Any] | None = None,
+        level: int | None = None,
+        checkpoint: tuple[int, int, int] | None = None,
     ) -> Store:
         """Open or create the store in a directory. With fsync False, writes are acknowledged before they are durable.
 
@@ -46,11 +50,12 @@ class Store:
         IP:PORT that it listens on and where the others reach it; tls: the files (ca, certificate, key), or None for no
         encryption; legacy_tls (optional): such files for members that have none of `tls` yet, used while the
         certificate exists; invitation: the result of `add_member` for this host; None for the first member and for an
-        existing one. level: the feature level to use, for tests of upgrades.
+        existing one; addresses (optional): where the other members are now, by name. level: the feature level to use,
+        for tests of upgrades. checkpoint: the cluster's id, the member's, and an entry that the directory must hold.
 
         A single member leads when this returns. One of several may have to wait for the others (`standing`). Raises
         OSError with one line if another process uses the store, or if it is damaged; the line names the file and
-        offset.
+        offset. The error's attribute `unusable` says whether data is damaged or lost.
         """
 
     @staticmethod
@@ -79,7 +84,8 @@ class Store:
 
     def standing(self) -> dict[str, Any]:
         """The state of this member: member, term, leader (an id or None), leads, serves, alone, removed, level (the
-        feature level that all members have agreed on)."""
+        feature level that all members have agreed on). An embedded store adds applied (its last entry) and lostEntry
+        (one that the others know it to have had, if its files were rolled back; else None)."""
 
     def members(self) -> tuple[str, list[dict[str, Any]]]:
         """The cluster's id and its members: id, name, address, voter, leads, heard (whether it responded lately;
@@ -105,14 +111,14 @@ class Store:
     @staticmethod
     def restore(
         path: str | PathLike[str], saved: str | PathLike[str], name: str, address: str, skipped_revisions: int = 0
-    ) -> None:
+    ) -> str:
         """Create a store in an empty directory from a file that `save` wrote. It is the first member of a new group.
-        skipped_revisions: add so many to the revision, and drop the history. Raises OSError."""
+        skipped_revisions: add so many to the revision, and drop the history. Returns its id. Raises OSError."""
 
     @staticmethod
-    def recover(path: str | PathLike[str], name: str, address: str) -> None:
-        """Make the member in a directory the only one of a new group. Use this if a majority is lost for good. Raises
-        OSError."""
+    def recover(path: str | PathLike[str], name: str, address: str) -> str:
+        """Make the member in a directory the only one of a new group, and return its id. Use this if a majority is lost
+        for good. Raises OSError, as `open` does."""
 
     def revision(self) -> int:
         """The revision of the cluster's key space."""
@@ -367,6 +373,9 @@ class Gateway:
 
     def providers(self) -> list[tuple[str, int, str]]:
         """For each OIDC provider: its issuer, the number of its keys, and why the last fetch failed, or ""."""
+
+    def set_group(self, header: str) -> None:
+        """Set the header `knarr-group` of /readyz: ID/RECOVERIES/FOUNDED/MEMBER. Raises ValueError."""
 
     def set_ready(self, name: str, passed: bool) -> None:
         """Set a named check of /readyz."""
@@ -636,8 +645,20 @@ class Forwarder:
     def set_serving(self, masters: Sequence[str]) -> None:
         """Set those that the cluster lists as serving. Nodes spread over these. Raises ValueError."""
 
+    def set_group(self, id: str, recoveries: int, founded: int) -> None:
+        """Use only masters of this group or a later one. Call it before `serve`."""
+
+    def group(self) -> tuple[str, int, int] | None:
+        """The latest group of which a master was ready."""
+
     def chosen(self) -> str | None:
         """The master for new connections; None while no master responds."""
+
+def ask_masters(
+    ca: bytes, masters: Sequence[str], seconds: float
+) -> list[tuple[bool, tuple[tuple[str, int, int], int] | None] | None]:
+    """Ask each ADDRESS:PORT for /readyz, all at once: whether it is ready, and its group and member id unless it is of
+    an earlier release. None for one that does not respond. Raises ValueError."""
 
 @final
 class Completions:

@@ -14,29 +14,23 @@
 //! A master prefers its own server whenever that is ready. Every other host ranks the masters in a random order of its
 //! own, which spreads the nodes over them. When a master that it ranks higher is restarted or added, it moves there
 //! after a random delay, so that the connections even out again.
+//!
+//! A master of an earlier or unrelated [`Group`] counts as gone, even if no other responds.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::Request;
-use http::header::HOST;
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_rustls::TlsConnector;
 
-use crate::health::{POLL_FACTOR, POLL_FACTOR_MAX};
 use crate::log;
+use crate::readiness::{Group, Probe, Readiness};
 
 /// Maximum number of concurrent connections; a node's agent has some dozens.
 const CONNECTIONS_MAX: usize = 4_096;
@@ -76,6 +70,8 @@ struct Shared {
     masters: watch::Sender<Vec<SocketAddr>>,
     /// Those that serve now, as the cluster says. The others may have left it, and are used only after a failure.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
+    /// The latest group that this host has met.
+    group: parking_lot::Mutex<Option<Group>>,
     ranks: RandomState,
     chosen: watch::Sender<Chosen>,
     /// A connection failed, so check the chosen master now.
@@ -105,6 +101,7 @@ impl Forwarder {
             patience,
             masters: watch::Sender::new(own.into_iter().collect()),
             serving: parking_lot::Mutex::default(),
+            group: parking_lot::Mutex::default(),
             ranks: RandomState::new(),
             chosen: watch::Sender::new(Chosen::default()),
             doubt: Notify::new(),
@@ -128,6 +125,16 @@ impl Forwarder {
     /// Sets the masters that the cluster lists as serving. Only these are switched to while the chosen one works.
     pub fn set_serving(&self, masters: Vec<SocketAddr>) {
         *self.shared.serving.lock() = masters;
+    }
+
+    /// Sets the group that this host knew before. Call it before [`Forwarder::serve`].
+    pub fn set_group(&self, group: Group) {
+        *self.shared.group.lock() = Some(group);
+    }
+
+    /// The latest group of which a master was ready.
+    pub fn group(&self) -> Option<Group> {
+        self.shared.group.lock().clone()
     }
 
     /// The target of new connections; None while no master responds.
@@ -193,12 +200,40 @@ impl Shared {
     async fn dial(&self) -> Option<(TcpStream, SocketAddr)> {
         let first = self.chosen.borrow().master;
         for master in first.into_iter().chain(self.others(first)) {
-            if let Ok(Ok(server)) = timeout(self.patience.trial, TcpStream::connect(master)).await {
+            if let Ok(Ok(server)) = timeout(self.patience.trial, TcpStream::connect(master)).await
+                && self.is_in_group(master, first).await
+            {
                 return Some((server, master));
             }
             self.doubt.notify_one();
         }
         None
+    }
+
+    /// The chosen master was checked a moment ago. That is enough unless there are earlier groups, one of whose
+    /// masters may have started at its address since.
+    async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
+        let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
+        !needs_check
+            || timeout(self.patience.silence, self.ask(&mut None, master))
+                .await
+                .is_ok_and(|health| health != Health::Gone)
+    }
+
+    /// What a response means for this host. It moves on to the master's group if that is a later one.
+    fn judge(&self, readiness: Readiness) -> Health {
+        let (mut known, theirs) = (self.group.lock(), readiness.member.map(|(group, _)| group));
+        if known.as_ref().is_some_and(|known| !known.admits(theirs.as_ref())) {
+            return Health::Gone;
+        }
+        if !readiness.ready {
+            return Health::NotReady;
+        }
+        if let Some(theirs) = theirs.filter(|theirs| known.as_ref().is_none_or(|known| theirs.founded > known.founded))
+        {
+            *known = Some(theirs);
+        }
+        Health::Ready
     }
 
     /// Lower is better. It does not depend on which other masters exist, so a change moves only the nodes that must.
@@ -263,49 +298,18 @@ impl Shared {
     }
 
     /// Requests /readyz from a master, on a connection that is kept for the next request.
-    async fn ask(&self, kept: &mut Option<Kept>, master: SocketAddr) -> Health {
+    async fn ask(&self, kept: &mut Option<Probe>, master: SocketAddr) -> Health {
         let known = kept.take().filter(|kept| kept.master == master);
         if let Some(mut known) = known
-            && let Some(health) = known.ready().await
+            && let Some(readiness) = known.ask().await
         {
             *kept = Some(known);
-            return health;
+            return self.judge(readiness);
         }
-        let Some(mut fresh) = Kept::dial(self.tls.clone(), master).await else { return Health::Gone };
-        let health = fresh.ready().await;
+        let Some(mut fresh) = Probe::dial(self.tls.clone(), master).await else { return Health::Gone };
+        let health = fresh.ask().await.map(|readiness| self.judge(readiness));
         *kept = health.is_some().then_some(fresh);
         health.unwrap_or(Health::Gone)
-    }
-}
-
-/// The connection for these requests.
-struct Kept {
-    master: SocketAddr,
-    sender: SendRequest<Empty<Bytes>>,
-    /// The pauses between two requests that the master wants.
-    factor: u32,
-}
-
-impl Kept {
-    async fn dial(tls: Arc<ClientConfig>, master: SocketAddr) -> Option<Self> {
-        let tcp = TcpStream::connect(master).await.ok()?;
-        let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
-        // It ends when the sender is dropped, or with an error that the next request reports.
-        tokio::spawn(async move { drop(connection.await) });
-        Some(Self { master, sender, factor: 1 })
-    }
-
-    /// None: the connection broke.
-    async fn ready(&mut self) -> Option<Health> {
-        let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(Empty::new()).ok()?;
-        self.sender.ready().await.ok()?;
-        let answer = self.sender.send_request(request).await.ok()?;
-        let ready = answer.status().is_success();
-        let factor = answer.headers().get(POLL_FACTOR).and_then(|value| value.to_str().ok()?.parse().ok());
-        self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
-        answer.into_body().collect().await.ok()?;
-        Some(if ready { Health::Ready } else { Health::NotReady })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use http::HeaderName;
+use http::{HeaderName, HeaderValue};
 use knarr_metrics::{Family, head, process, sample};
 use parking_lot::RwLock;
 
@@ -12,6 +12,8 @@ use crate::reply::{self, Reply, text};
 
 /// In a response of /readyz: how many of its usual pauses a forwarder should wait before it asks again.
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
+/// In a response of /readyz: the master's group and its id there, as ID/RECOVERIES/FOUNDED/MEMBER.
+pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// A node must leave a failed master well within the 40 s of its Lease.
 pub const POLL_FACTOR_MAX: u32 = 10;
 /// The checks that a master serves in one pause, until the factor reaches its maximum.
@@ -29,6 +31,7 @@ pub fn slow_down(reply: &mut Reply, anonymous_connections: usize) {
 pub struct Health {
     checks: RwLock<Vec<Check>>,
     results: Family<Results, 2>,
+    group: RwLock<Option<HeaderValue>>,
 }
 
 struct Check {
@@ -48,7 +51,11 @@ struct Results {
 
 impl Default for Health {
     fn default() -> Self {
-        Self { checks: RwLock::default(), results: Family::new(["name", "type"], Results::default) }
+        Self {
+            checks: RwLock::default(),
+            results: Family::new(["name", "type"], Results::default),
+            group: RwLock::default(),
+        }
     }
 }
 
@@ -63,6 +70,12 @@ impl Health {
         self.put(Check { name: name.to_owned(), passed, live: true });
     }
 
+    /// Sets the header [`GROUP`]. Errors: the text cannot be a header.
+    pub fn set_group(&self, text: &str) -> Result<(), http::header::InvalidHeaderValue> {
+        *self.group.write() = Some(text.parse()?);
+        Ok(())
+    }
+
     fn put(&self, check: Check) {
         let mut checks = self.checks.write();
         match checks.iter_mut().find(|known| known.name == check.name) {
@@ -74,6 +87,14 @@ impl Health {
     /// The response for `/readyz`, `/readyz/NAME` etc.; None if `path` is not a health path. `store`: kube-apiserver's
     /// check `etcd`; its argument says whether /livez asks.
     pub fn answer(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
+        let mut reply = self.results(path, query, store)?;
+        if let Some(group) = self.group.read().as_ref().filter(|_| path == "/readyz") {
+            reply.headers_mut().insert(GROUP, group.clone());
+        }
+        Some(reply)
+    }
+
+    fn results(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         if path == "/metrics/slis" {
             return Some(reply::metrics(self.slis()));
         }

@@ -45,6 +45,7 @@ mod outbound;
 mod polls;
 pub mod proxy;
 pub mod query;
+pub mod readiness;
 mod reply;
 pub mod request_info;
 mod review;

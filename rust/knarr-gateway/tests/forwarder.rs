@@ -15,6 +15,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use knarr_gateway::forwarder::{Forwarder, Patience};
+use knarr_gateway::readiness::Group;
 use knarr_gateway::{health, listen, tls};
 use support::Pki;
 use tokio::sync::watch;
@@ -30,6 +31,11 @@ struct Master {
 }
 
 fn master(pki: &Pki) -> Master {
+    master_of(pki, None)
+}
+
+/// group: the header that names it.
+fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
     let address = listener.local_addr().expect("bound");
     let (code, stop) = (Arc::new(AtomicU16::new(200)), watch::Sender::new(false));
@@ -43,6 +49,7 @@ fn master(pki: &Pki) -> Master {
             }
             let health = health::Health::default();
             health.set("own", code == 200);
+            group.inspect(|group| health.set_group(group).expect("a header"));
             health.answer(request.uri().path(), &Default::default(), |_| true).expect("a health path")
         })
     });
@@ -173,4 +180,24 @@ async fn a_node_returns_to_its_master_once_the_cluster_lists_it_again() {
     nodes.iter().for_each(|node| node.set_serving(addresses.to_vec()));
     // All 24 rank the same master first once in eight million runs.
     until("both have nodes", || at(0) > 0 && at(1) > 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_moves_on_to_a_later_group_and_never_back() {
+    let pki = Pki::new();
+    let (old, new) = (master_of(&pki, Some("old/0/0/2")), master_of(&pki, Some("new/1/50/1")));
+    let (unrelated, unnamed) = (master_of(&pki, Some("other/1/50/1")), master(&pki));
+    let (forwarder, at) = forwarder(&pki, None, &[&old]);
+    until("the old master is chosen", || forwarder.chosen() == Some(old.address)).await;
+    forwarder.set_masters(vec![old.address, new.address]);
+    old.code.store(500, Ordering::Relaxed);
+    assert_eq!(chosen_but(&forwarder, &[old.address]).await, new.address);
+    let later = Group { id: "new".into(), recoveries: 1, founded: 50 };
+    assert_eq!(forwarder.group().as_ref(), Some(&later));
+
+    old.code.store(200, Ordering::Relaxed);
+    forwarder.set_masters(vec![old.address, unrelated.address, unnamed.address]);
+    until("no master is chosen", || forwarder.chosen().is_none()).await;
+    assert!(ask_once(&pki, at).await.is_none(), "not even as a last resort");
+    assert_eq!((forwarder.chosen(), forwarder.group()), (None, Some(later)));
 }

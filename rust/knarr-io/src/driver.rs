@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use knarr_base::limits::{TICK_MS, UNHURRIED_SYNC_MS};
 use knarr_base::net::Nobody;
-use knarr_base::{Clock, Disk, DiskErrorKind, Instant, Net, Revision};
+use knarr_base::{Clock, Disk, DiskErrorKind, Instant, LogIndex, Net, Revision};
 use knarr_raft::{Change, Membership, Snapshot, SnapshotWriter, snapshot};
 use knarr_replica::{MemberStatus, Replica};
 use knarr_store::{Answer, Command, KeySpace, Lessor, Machine, Pin, Standing, StoreError, encode_command};
@@ -28,6 +28,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 /// How long a leader that shuts down waits for its successor.
 const HAND_OVER: Duration = Duration::from_secs(1);
+/// The pause before a member's new address is proposed again.
+const DESCRIBE_PAUSE: Duration = Duration::from_millis(500);
 
 /// In place of [`UNHURRIED_SYNC_MS`] in a group, where each entry costs a sync and messages on every member.
 const UNHURRIED_IN_GROUP: Duration = Duration::from_millis(25);
@@ -97,6 +99,8 @@ pub(crate) struct Group {
     pub members: Vec<MemberStatus>,
     /// The others report that this member was removed.
     pub removed: bool,
+    /// See [`knarr_raft::Group::lost_entry`].
+    pub lost_entry: Option<LogIndex>,
 }
 
 /// The state that callers, the Raft thread and the maintenance thread share.
@@ -154,6 +158,8 @@ pub(crate) struct Driver {
     pub ticked: std::time::Instant,
     /// When commands were last taken from the queue.
     pub taken: std::time::Instant,
+    /// When a member's new address was last proposed.
+    pub described: std::time::Instant,
 }
 
 impl Driver {
@@ -166,6 +172,7 @@ impl Driver {
             if passed > 0 {
                 self.ticked += Duration::from_millis(passed * TICK_MS);
                 self.replica.tick(passed);
+                self.describe_moved();
             }
             let mut looked_at = Vec::new();
             for input in taken.inputs {
@@ -214,6 +221,17 @@ impl Driver {
                 }
                 return;
             }
+        }
+    }
+
+    /// Proposes the new address of a member. Raft may drop the change, so this is repeated until it is committed.
+    fn describe_moved(&mut self) {
+        if self.described.elapsed() >= DESCRIBE_PAUSE
+            && self.replica.standing().serves
+            && let Some(change) = self.members.as_ref().and_then(Members::address_change)
+        {
+            self.described = std::time::Instant::now();
+            let _ = self.replica.change(&change);
         }
     }
 
@@ -327,7 +345,11 @@ impl Driver {
         if all || changed || grown {
             let mut group = self.shared.group.lock();
             group.membership.clone_from(membership);
+            group.lost_entry = self.replica.group().lost_entry();
             group.members = self.replica.members();
+            if let Some(members) = &self.members {
+                group.members.iter_mut().for_each(|status| status.member.address = members.address_of(&status.member));
+            }
         }
     }
 

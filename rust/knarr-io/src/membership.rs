@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use knarr_base::MemberId;
+use knarr_base::{LogIndex, MemberId};
 use knarr_raft::{Change, Identity, Member, Membership};
 use knarr_replica::MemberStatus;
 use knarr_store::{Store, StoreError};
@@ -55,6 +55,18 @@ impl LocalStore {
     pub fn removed(&self) -> bool {
         let group = self.shared.group.lock();
         group.removed || group.membership.removed(self.shared.standing.borrow().member)
+    }
+
+    /// The last entry that this member has applied.
+    #[must_use]
+    pub fn applied(&self) -> LogIndex {
+        self.shared.machine.applied()
+    }
+
+    /// An entry that this member has lost, as the others have shown. It does not serve then.
+    #[must_use]
+    pub fn lost_entry(&self) -> Option<LogIndex> {
+        self.shared.group.lock().lost_entry
     }
 
     /// Adds a member, which does not vote until it has caught up. Returns what its host needs to open its store. If a

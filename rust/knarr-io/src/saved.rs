@@ -47,10 +47,10 @@ impl LocalStore {
     }
 
     /// Makes `dir`, which must be empty or missing, a store with the state that [`LocalStore::save`] wrote: the first
-    /// member of a new group. skipped: for [`Machine::skip_revisions`], or 0.
+    /// member of a new group, whose id it returns. skipped: for [`Machine::skip_revisions`], or 0.
     ///
     /// Errors: [`OpenError`]; a damaged file is refused with the offset.
-    pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str, skipped: u64) -> Result<(), OpenError> {
+    pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str, skipped: u64) -> Result<u64, OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
         let disk_failed = |error: DiskError| failed(knarr_replica::OpenError::Log(error.into()));
         let disk = DirectoryDisk::open(dir).map_err(disk_failed)?;
@@ -63,14 +63,16 @@ impl LocalStore {
             let kind = DiskErrorKind::Other(error.to_string());
             disk_failed(DiskError { operation: "copy", file: saved.display().to_string(), kind })
         })?;
-        knarr_replica::found(&disk, SAVED, &founder(name, address), skipped).map_err(failed)
+        let founder = founder(name, address);
+        knarr_replica::found(&disk, SAVED, &founder, skipped).map_err(failed)?;
+        Ok(founder.founders.cluster)
     }
 
     /// Makes the member in `dir` the only one of a new group, after a majority of the old one is lost for good. Its
-    /// store must not be open.
+    /// store must not be open. Returns the new group's id.
     ///
     /// Errors: [`OpenError`].
-    pub fn recover(dir: &Path, name: &str, address: &str) -> Result<(), OpenError> {
+    pub fn recover(dir: &Path, name: &str, address: &str) -> Result<u64, OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
         let disk_failed = |error: DiskError| failed(knarr_replica::OpenError::Log(error.into()));
         let disk = DirectoryDisk::open(dir).map_err(disk_failed)?;
@@ -78,9 +80,9 @@ impl LocalStore {
             DiskErrorKind::Locked => OpenError::Locked { dir: dir.to_owned() },
             _ => disk_failed(error),
         })?;
-        let rng = Box::new(SystemRng::new());
-        knarr_replica::recover(Arc::new(disk), knarr_raft::Options::alone(), &founder(name, address), rng)
-            .map_err(failed)
+        let (founder, rng) = (founder(name, address), Box::new(SystemRng::new()));
+        knarr_replica::recover(Arc::new(disk), knarr_raft::Options::alone(), &founder, rng).map_err(failed)?;
+        Ok(founder.founders.cluster)
     }
 }
 

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use knarr_base::{BoxFuture, Clock, Disk, DiskError, DiskErrorKind, Revision, Rng, limits};
-use knarr_raft::{Change, Identity, Member, Membership};
+use knarr_raft::{Change, Checkpoint, Identity, Member, Membership};
 use knarr_replica::Replica;
 use knarr_store::{
     Answer, Command, KeySpace, Lease, Lessor, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Usage,
@@ -44,6 +44,8 @@ pub struct Options {
     pub level: u32,
     /// How the store takes part in a group of several members. None: it cannot.
     pub member: Option<members::Options>,
+    /// What the directory must at least hold. None: it may be new.
+    pub checkpoint: Option<Checkpoint>,
 }
 
 impl Default for Options {
@@ -58,6 +60,7 @@ impl Default for Options {
             audit: Duration::from_secs(limits::AUDIT_SECONDS),
             level: knarr_replica::LEVEL,
             member: None,
+            checkpoint: None,
         }
     }
 }
@@ -73,8 +76,8 @@ pub enum OpenError {
     Data { dir: PathBuf, source: knarr_replica::OpenError },
     /// The directory belongs to another member or cluster than the invited one.
     Foreign { dir: PathBuf },
-    /// The others know this member under another name or address.
-    Moved { name: String, address: String },
+    /// The others know this member under another name.
+    Renamed { name: String },
     /// The members' port cannot be opened, or the certificates are unusable.
     Members { address: std::net::SocketAddr, source: std::io::Error },
 }
@@ -85,12 +88,7 @@ impl fmt::Display for OpenError {
             Self::Locked { dir } => write!(f, "{} is in use by another process", dir.display()),
             Self::Data { dir, source } => write!(f, "{}: {source}", dir.display()),
             Self::Foreign { dir } => write!(f, "{} holds the data of another member or cluster", dir.display()),
-            Self::Moved { name, address } => {
-                write!(
-                    f,
-                    "the other members know this one as {name} at {address}: start it with these settings, or remove it and join it again"
-                )
-            }
+            Self::Renamed { name } => write!(f, "the other members know this one as {name}: start it with that name"),
             Self::Members { address, source } => write!(f, "{address} cannot be used for the other members: {source}"),
         }
     }
@@ -179,7 +177,7 @@ impl LocalStore {
             group: Mutex::new(Group {
                 membership: replica.membership().clone(),
                 members: replica.members(),
-                removed: false,
+                ..Group::default()
             }),
         });
         let members = options.member.as_ref().map(|member| start_members(&shared, &replica, member, options.level));
@@ -195,7 +193,8 @@ impl LocalStore {
             audit: options.audit,
         };
         let ticked = std::time::Instant::now();
-        let driver = Driver { shared: shared.clone(), replica, members, snapshots, ticked, taken: ticked };
+        let driver =
+            Driver { shared: shared.clone(), replica, members, snapshots, ticked, taken: ticked, described: ticked };
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             // A panic there is a broken invariant. Without that thread nobody would get a response, so the whole
             // process ends.
@@ -314,6 +313,7 @@ fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>
     let mut raft = knarr_raft::Options::alone();
     raft.log.segment_bytes = options.segment_bytes;
     raft.log.fsync = options.fsync;
+    raft.checkpoint = options.checkpoint;
     let mut rng = SystemRng::new();
     raft.identity = match &options.member {
         Some(members::Options { invitation: Some(invitation), .. }) => invitation.clone(),
@@ -344,8 +344,8 @@ fn on_all_processors(count: usize, work: &(dyn Fn(usize) + Sync)) {
     });
 }
 
-/// A single member may have a different name or address than before; the group records it. One of several may not,
-/// because the others could not find it.
+/// A single member may have a different name or address than before; the group records it. One of several keeps its
+/// name, and tells the others its address when it calls them.
 fn settle_address(replica: &mut Replica<Reply>, member: &members::Options) -> Result<(), OpenError> {
     let address = member.address.to_string();
     let me = replica.group().identity().id;
@@ -354,7 +354,7 @@ fn settle_address(replica: &mut Replica<Reply>, member: &members::Options) -> Re
         return Ok(());
     }
     if !replica.membership().is_alone(me) {
-        return Err(OpenError::Moved { name: known.name, address: known.address });
+        return if known.name == member.name { Ok(()) } else { Err(OpenError::Renamed { name: known.name }) };
     }
     let now = Member { name: member.name.clone(), address, ..known };
     // The Raft thread executes it with its first work.
@@ -386,7 +386,8 @@ fn start_members(
             }
         }),
     };
-    Members::start(context, member.address).map_err(failed)
+    Members::start(context, member.address, members::Addresses::new(replica.membership(), &member.addresses))
+        .map_err(failed)
 }
 
 /// Queues the proposal if there is space. A closed store drops it, which notifies its writer. Proposals without an

@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use knarr_base::MemberId;
 use knarr_io::{LocalStore, MembershipError, Options, members};
-use knarr_raft::Identity;
+use knarr_raft::{Checkpoint, Identity};
 use knarr_store::{Compare, KeySpace, Standing, Store, StoreError, put};
 
 /// Members, each with its own directory. All are deleted when the test ends.
@@ -18,6 +19,8 @@ struct Group {
     dir: PathBuf,
     addresses: Vec<SocketAddr>,
     stores: Vec<Option<Arc<LocalStore>>>,
+    /// The addresses that the owner names.
+    moved: BTreeMap<String, String>,
 }
 
 fn free_address() -> SocketAddr {
@@ -28,7 +31,7 @@ impl Group {
     async fn of(size: usize, test: &str) -> Self {
         let dir = std::env::temp_dir().join(format!("knarr-members-{test}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
-        let mut group = Self { dir, addresses: Vec::new(), stores: Vec::new() };
+        let mut group = Self { dir, addresses: Vec::new(), stores: Vec::new(), moved: BTreeMap::new() };
         for _ in 0..size {
             group.join().await;
         }
@@ -43,6 +46,7 @@ impl Group {
             tls: None,
             legacy_tls: None,
             invitation,
+            addresses: self.moved.clone(),
         };
         Options {
             segment_bytes: 256 << 10,
@@ -307,4 +311,111 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_all_know_more() {
     open(&mut group, 2, level + 1).unwrap();
     group.settled().await;
     assert_eq!(&group.stores[2].as_ref().unwrap().get(SPACE, b"a", None).unwrap().unwrap().value[..], b"1");
+}
+
+impl Group {
+    /// Waits until all running members have committed the present addresses.
+    async fn addresses_committed(&self) {
+        let expected: Vec<String> = self.addresses.iter().map(ToString::to_string).collect();
+        until("the addresses are committed", || {
+            let listed = |store: &LocalStore| store.members().0.members.into_iter().map(|member| member.address);
+            self.up().iter().all(|store| store.standing().serves && listed(store).eq(expected.iter().cloned()))
+        })
+        .await;
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        let _ = std::fs::remove_dir_all(self.dir.join(to));
+        std::fs::create_dir(self.dir.join(to)).unwrap();
+        for file in std::fs::read_dir(self.dir.join(from)).unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), self.dir.join(to).join(file.file_name())).unwrap();
+        }
+    }
+
+    fn follower(&self) -> usize {
+        (self.leader().unwrap() + 1) % self.stores.len()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_new_address_tells_the_others() {
+    let mut group = Group::of(3, "moved").await;
+    for at in 0..3 {
+        group.stores[at] = None;
+        group.addresses[at] = free_address();
+        group.open(at, None);
+        group.addresses_committed().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_members_move_at_once_if_they_are_told_where_one_is() {
+    let mut group = Group::of(3, "all-moved").await;
+    group.any().unwrap().txn(put(SPACE, "a", "before")).await.unwrap();
+    group.stores.fill(None);
+    group.addresses.fill_with(free_address);
+    // A mistyped address is corrected when that member calls, and is never committed.
+    group.moved = [("m0".into(), group.addresses[0].to_string()), ("m2".into(), free_address().to_string())].into();
+    (0..3).for_each(|at| group.open(at, None));
+    group.addresses_committed().await;
+    assert!(group.up().iter().all(|store| store.get(SPACE, b"a", None).unwrap().is_some()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_rolled_back_stops_serving() {
+    let mut group = Group::of(3, "rolled-back").await;
+    let at = group.follower();
+    group.stores[at] = None;
+    group.copy(&at.to_string(), "earlier");
+    group.open(at, None);
+    for value in ["1", "2"] {
+        group.stores[at].as_ref().unwrap().txn(put(SPACE, "a", value)).await.unwrap();
+    }
+    group.stores[at] = None;
+    group.copy("earlier", &at.to_string());
+    group.open(at, None);
+    let store = group.stores[at].as_ref().unwrap();
+    until("the loss is noticed", || store.lost_entry().is_some()).await;
+    assert!(!store.standing().serves && store.lost_entry() > Some(store.applied()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_that_was_rolled_back_to_when_it_was_alone_stops_serving() {
+    let mut group = Group::of(1, "alone-again").await;
+    group.stores[0] = None;
+    group.copy("0", "earlier");
+    group.open(0, None);
+    group.join().await;
+    group.join().await;
+    group.settled().await;
+    group.stores[0] = None;
+    until("another member leads", || group.leader().is_some()).await;
+    group.copy("earlier", "0");
+    group.open(0, None);
+    let store = group.stores[0].as_ref().unwrap();
+    until("the loss is noticed", || store.lost_entry().is_some() && !store.standing().serves).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_that_lacks_its_checkpoint_is_refused() {
+    let mut group = Group::of(1, "checkpoint").await;
+    group.stores[0] = None;
+    group.copy("0", "earlier");
+    group.open(0, None);
+    let store = group.stores[0].take().unwrap();
+    store.txn(put(SPACE, "a", "1")).await.unwrap();
+    let known = Checkpoint { cluster: store.members().0.cluster, member: MemberId(1), applied: store.applied() };
+    drop(store);
+    let error = |dir: &str, checkpoint| {
+        let options = Options { checkpoint: Some(checkpoint), ..group.options(0, None) };
+        LocalStore::open(group.dir.join(dir), options).err().map(|error| error.to_string()).unwrap_or_default()
+    };
+    assert_eq!(error("0", known), "");
+    assert!(error("earlier", known).contains("lost or rolled back"));
+    assert!(error("new", known).contains("`member` is missing"));
+    assert!(error("0", Checkpoint { cluster: known.cluster ^ 1, ..known }).contains("another member or group"));
+    std::fs::remove_file(group.dir.join("0/log-00000001.seg")).unwrap();
+    for _ in 0..2 {
+        assert!(error("0", known).contains("log-*.seg are missing"), "and the attempt begins no new log");
+    }
 }

@@ -2,13 +2,24 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use knarr_gateway::forwarder::{Forwarder as Core, Patience};
+use knarr_gateway::readiness::{self, Group, Readiness};
 use knarr_gateway::{listen, tls};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
 use crate::runtime::runtime;
+
+/// A group's id, recoveries and founded.
+type GroupFields = (String, u64, u64);
+/// Whether a master is ready, and its group and member id.
+type ReadinessFields = (bool, Option<(GroupFields, u64)>);
+
+fn fields(group: Group) -> GroupFields {
+    (group.id, group.recoveries, group.founded)
+}
 
 fn value_error(error: impl std::fmt::Display) -> PyErr {
     PyValueError::new_err(error.to_string())
@@ -54,12 +65,38 @@ impl Forwarder {
         Ok(())
     }
 
+    /// Set the group that this host knew before.
+    fn set_group(&self, id: String, recoveries: u64, founded: u64) {
+        self.0.set_group(Group { id, recoveries, founded });
+    }
+
+    /// The latest group of which a master was ready.
+    fn group(&self) -> Option<GroupFields> {
+        self.0.group().map(fields)
+    }
+
     /// The target of new connections; None while no master responds.
     fn chosen(&self) -> Option<String> {
         self.0.chosen().map(|master| master.to_string())
     }
 }
 
+/// Ask masters for /readyz, all at once. None for each that does not respond in time.
+#[pyfunction]
+fn ask_masters(
+    py: Python<'_>,
+    ca: &[u8],
+    masters: Vec<String>,
+    seconds: f64,
+) -> PyResult<Vec<Option<ReadinessFields>>> {
+    let (tls, masters) = (tls::trusting(ca).map_err(value_error)?, addresses(&masters)?);
+    let (runtime, limit) = (runtime()?, Duration::try_from_secs_f64(seconds).map_err(value_error)?);
+    let answers = py.detach(|| runtime.block_on(readiness::ask_all(&tls, &masters, limit)));
+    let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (fields(group), id)));
+    Ok(answers.into_iter().map(|answer| answer.map(converted)).collect())
+}
+
 pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(ask_masters, m)?)?;
     m.add_class::<Forwarder>()
 }

@@ -377,6 +377,11 @@ impl Gateway {
         self.core.login.providers()
     }
 
+    /// Set the header of /readyz that names this master's group.
+    fn set_group(&self, header: &str) -> PyResult<()> {
+        self.core.health.set_group(header).map_err(|error| PyValueError::new_err(error.to_string()))
+    }
+
     /// Set a named check of /readyz.
     fn set_ready(&self, name: &str, passed: bool) {
         self.core.health.set(name, passed);

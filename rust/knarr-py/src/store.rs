@@ -4,12 +4,12 @@
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-use knarr_base::{MemberId, Revision};
+use knarr_base::{LogIndex, MemberId, Revision};
 use knarr_encryption::{EncryptedStore, KEYRING};
 use knarr_etcd::EtcdStore;
 use knarr_io::members::{self, TlsFiles};
 use knarr_io::{LocalStore, Options, SystemClock};
-use knarr_raft::Identity;
+use knarr_raft::{Checkpoint, Identity};
 use knarr_store::{KeySpace, Store as _};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
@@ -94,6 +94,7 @@ fn member_of(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
         address: address.parse().map_err(|error| wrong(&format_args!("{address}: {error}")))?,
         tls: tls.map(files),
         legacy_tls: legacy_tls.map(files),
+        addresses: member.get_item("addresses")?.map(|by_name| by_name.extract()).transpose()?.unwrap_or_default(),
         invitation: invitation.map(|bytes| Identity::decode(&bytes)).transpose().map_err(|error| wrong(&error))?,
     })
 }
@@ -103,21 +104,27 @@ impl Store {
     /// Opens or creates the store in directory `path`.
     ///
     /// fsync False: acknowledge before data is durable. member: the settings for a group of several (name, address,
-    /// tls, legacy_tls, invitation). level: the feature level to use, for tests of upgrades. Raises OSError with one line: it is in
-    /// use by another process, or damaged, with file and offset.
+    /// tls, legacy_tls, invitation, addresses). level: the feature level to use, for tests of upgrades. checkpoint: the
+    /// cluster, the member and an entry that the directory must hold. Raises OSError with one line: it is in use by
+    /// another process, has lost data, or is damaged, with file and offset.
     #[staticmethod]
-    #[pyo3(signature = (path, fsync = true, member = None, level = None))]
+    #[pyo3(signature = (path, fsync = true, member = None, level = None, checkpoint = None))]
     fn open(
         py: Python<'_>,
         path: PathBuf,
         fsync: bool,
         member: Option<&Bound<'_, PyDict>>,
         level: Option<u32>,
+        checkpoint: Option<(u64, u64, u64)>,
     ) -> PyResult<Self> {
         let mut options = Options { fsync, member: member.map(member_of).transpose()?, ..Options::default() };
+        options.checkpoint = checkpoint.map(|(cluster, member, applied)| Checkpoint {
+            cluster,
+            member: MemberId(member),
+            applied: LogIndex(applied),
+        });
         options.level = level.unwrap_or(options.level);
-        let inner =
-            py.detach(|| LocalStore::open(path, options)).map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let inner = py.detach(|| LocalStore::open(path, options)).map_err(open_error)?;
         Ok(Self { inner: Inner::Embedded(inner), encrypted: OnceLock::new() })
     }
 
@@ -206,6 +213,11 @@ impl Store {
         dict.set_item("alone", standing.alone)?;
         dict.set_item("removed", removed)?;
         dict.set_item("level", standing.level)?;
+        if let Inner::Embedded(store) = &self.inner {
+            let (applied, lost_entry) = py.detach(|| (store.applied(), store.lost_entry()));
+            dict.set_item("applied", applied.0)?;
+            dict.set_item("lostEntry", lost_entry.map(|index| index.0))?;
+        }
         Ok(dict)
     }
 
@@ -243,7 +255,7 @@ impl Store {
             Ok(dict)
         };
         let members: PyResult<Vec<_>> = members.into_iter().map(described).collect();
-        Ok((format!("{:016x}", membership.cluster), members?))
+        Ok((cluster_id(membership.cluster), members?))
     }
 
     /// Adds a member and returns the invitation with which its host opens its store. Raises ValueError if the name is
@@ -289,7 +301,8 @@ impl Store {
         })?)
     }
 
-    /// Makes an empty directory a store with the state from `save`, as the first member of a new group. Raises OSError.
+    /// Makes an empty directory a store with the state from `save`, as the first member of a new group. Returns its id.
+    /// Raises OSError.
     #[staticmethod]
     #[pyo3(signature = (path, saved, name, address, skipped_revisions=0))]
     fn restore(
@@ -299,15 +312,17 @@ impl Store {
         name: &str,
         address: &str,
         skipped_revisions: u64,
-    ) -> PyResult<()> {
+    ) -> PyResult<String> {
         py.detach(|| LocalStore::restore(&path, &saved, name, address, skipped_revisions))
-            .map_err(|error| PyOSError::new_err(error.to_string()))
+            .map(cluster_id)
+            .map_err(open_error)
     }
 
-    /// Makes the member in a directory the only one of a new group, after a majority is lost for good. Raises OSError.
+    /// Makes the member in a directory the only one of a new group, after a majority is lost for good. Returns
+    /// its id. Raises OSError.
     #[staticmethod]
-    fn recover(py: Python<'_>, path: PathBuf, name: &str, address: &str) -> PyResult<()> {
-        py.detach(|| LocalStore::recover(&path, name, address)).map_err(|error| PyOSError::new_err(error.to_string()))
+    fn recover(py: Python<'_>, path: PathBuf, name: &str, address: &str) -> PyResult<String> {
+        py.detach(|| LocalStore::recover(&path, name, address)).map(cluster_id).map_err(open_error)
     }
 
     /// Metrics: counts since the start, and sizes in bytes, for each key space.
@@ -341,6 +356,22 @@ impl Store {
         }
         Ok(dict)
     }
+}
+
+fn cluster_id(cluster: u64) -> String {
+    format!("{cluster:016x}")
+}
+
+/// Damaged or lost data needs another cure than a disk that is full or a port that is taken, so it has `unusable` set.
+fn open_error(error: knarr_io::OpenError) -> PyErr {
+    use knarr_replica::OpenError::{Log, Malformed};
+    let unusable = match &error {
+        knarr_io::OpenError::Data { source: Log(knarr_raft::OpenError::Disk(_)), .. } => false,
+        knarr_io::OpenError::Data { source: Log(_) | Malformed(_), .. } | knarr_io::OpenError::Foreign { .. } => true,
+        _ => false,
+    };
+    let raised = PyOSError::new_err(error.to_string());
+    Python::attach(|py| raised.value(py).setattr("unusable", unusable)).err().unwrap_or(raised)
 }
 
 fn membership_error(error: knarr_io::MembershipError) -> PyErr {

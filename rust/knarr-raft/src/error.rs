@@ -14,6 +14,12 @@ pub enum OpenError {
     Gap { snapshot: LogIndex, first: LogIndex },
     /// The log ends before an entry that it records as committed.
     Truncated { last: LogIndex, committed: LogIndex },
+    /// Files of a member that existed are gone. what: which, with the verb.
+    Missing { what: &'static str },
+    /// The directory is that of another member or group than before.
+    Replaced,
+    /// The data ends before an entry that this member had applied.
+    RolledBack { last: LogIndex, applied: LogIndex },
     /// The disk refused.
     Disk(DiskError),
 }
@@ -30,6 +36,13 @@ impl fmt::Display for OpenError {
             }
             Self::Truncated { last, committed } => {
                 write!(f, "the data ends at entry {last}, but entry {committed} was committed: a file is missing")
+            }
+            Self::Missing { what } => write!(f, "data is lost: {what} missing"),
+            Self::Replaced => {
+                f.write_str("this is not the store that was here before, but that of another member or group")
+            }
+            Self::RolledBack { last, applied } => {
+                write!(f, "data is lost or rolled back: it ends at entry {last}, but had reached entry {applied}")
             }
             Self::Disk(error) => error.fmt(f),
         }

@@ -20,9 +20,10 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, LogIndex, MemberId, Net, Rng, T
 use raft::eraftpb::{Entry as RaftEntry, EntryType, Message, MessageType, SnapshotMetadata};
 use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
 
+use crate::checkpoint::Checkpoint;
 use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
-use crate::log::{Entry, Hard, Log, LogOptions, Recovered};
+use crate::log::{Entry, Hard, Log, LogOptions, Recovered, oldest_segment};
 use crate::membership::Membership;
 use crate::message::{self, Change, Malformed, exceeds};
 use crate::snapshot::{Received, Snapshot, adopt, load, open_newest, remove_incoming};
@@ -37,6 +38,8 @@ pub struct Options {
     pub log: LogOptions,
     /// Bytes of applied entries to keep in memory for members that lag behind. A single member keeps none.
     pub entry_cache_bytes_max: usize,
+    /// What the directory must at least hold. None: it may be new.
+    pub checkpoint: Option<Checkpoint>,
 }
 
 impl Options {
@@ -47,6 +50,7 @@ impl Options {
             identity: Identity::founder(0, "", ""),
             log: LogOptions::default(),
             entry_cache_bytes_max: limits::ENTRY_CACHE_BYTES_MAX,
+            checkpoint: None,
         }
     }
 }
@@ -120,6 +124,8 @@ pub struct Group {
     started_bytes: u64,
     /// See [`Group::keep_for_absent`].
     absent_bytes_max: usize,
+    /// See [`Group::lost_entry`].
+    lost_entry: Option<LogIndex>,
 }
 
 impl Group {
@@ -130,7 +136,11 @@ impl Group {
         // A killed process may have left data that is not durable. Sync it, because everything read here is relied on.
         disk.sync_dir()?;
         remove_incoming(&*disk)?;
-        let identity = match identity::read(&*disk)? {
+        let identity = identity::read(&*disk)?;
+        if let Some(checkpoint) = &options.checkpoint {
+            checkpoint.check_files(identity.as_ref(), oldest_segment(&*disk)?.is_some())?;
+        }
+        let identity = match identity {
             Some(identity) => identity,
             None => {
                 identity::write(&*disk, &options.identity)?;
@@ -155,6 +165,9 @@ impl Group {
             // log.
             log.restart();
             entries.clear();
+        }
+        if let Some(checkpoint) = &options.checkpoint {
+            checkpoint.check_last(entries.last().map_or(snapshot.index, |last| LogIndex(last.index)))?;
         }
         let tail = tail(hard, entries, &snapshot)?;
         let started_bytes = tail.bytes as u64;
@@ -194,6 +207,7 @@ impl Group {
             begun: None,
             started_bytes,
             absent_bytes_max: 0,
+            lost_entry: None,
         };
         Ok(Started { group, pages, snapshot_bytes })
     }
@@ -293,7 +307,7 @@ impl Group {
     /// Proposes an entry; [`Group::work`] returns it if it is committed. It may be lost. False: there is no leader.
     #[must_use]
     pub fn propose(&mut self, data: Vec<u8>) -> bool {
-        self.node.propose(Vec::new(), data).is_ok()
+        self.lost_entry.is_none() && self.node.propose(Vec::new(), data).is_ok()
     }
 
     /// Proposes a change of members. False: there is no leader. Raft may drop it, if another change is in progress or
@@ -354,6 +368,10 @@ impl Group {
         if message.to != self.identity.id.0 || self.membership.removed(from) || exceeds(&message, self.last()) {
             return;
         }
+        self.lost_entry = self.lost_entry.or_else(|| self.proves_loss(&message));
+        if self.lost_entry.is_some() {
+            return;
+        }
         self.heard.insert(from, self.ticks);
         let removes_me = |entry: &RaftEntry| {
             entry.entry_type == EntryType::EntryConfChange
@@ -365,6 +383,24 @@ impl Group {
         }
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
         let _ = self.node.step(message);
+    }
+
+    /// An entry that this member must once have had, if the message shows that. A leader's heartbeat commits only what
+    /// this member has confirmed. And a sole voter commits every change itself, so nobody else can lead its group.
+    fn proves_loss(&self, message: &Message) -> Option<LogIndex> {
+        let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
+        if is_heartbeat && message.commit > self.last().0 {
+            return Some(LogIndex(message.commit));
+        }
+        let is_from_leader = is_heartbeat || message.msg_type == MessageType::MsgAppend;
+        (is_from_leader && self.membership.ids_of_voters() == [self.identity.id]).then(|| LogIndex(self.last().0 + 1))
+    }
+
+    /// An entry that the others know this member to have had, but which its log lacks: its files were rolled back. It
+    /// has also forgotten its votes, so it takes no part in the group any more.
+    #[must_use]
+    pub fn lost_entry(&self) -> Option<LogIndex> {
+        self.lost_entry
     }
 
     /// The leader closed its connection, so it has probably died. Vote for others now, instead of waiting for its

@@ -9,6 +9,7 @@
 //! released <= snapshot <= applied <= committed <= synced <= last
 //! ```
 
+mod checkpoint;
 mod error;
 mod group;
 pub mod identity;
@@ -19,6 +20,7 @@ mod sector;
 pub mod snapshot;
 mod storage;
 
+pub use checkpoint::Checkpoint;
 pub use error::{LogError, OpenError};
 pub use group::{Committed, Done, Group, Options, Progress, Started};
 pub use identity::Identity;

@@ -457,7 +457,7 @@ impl<R> Replica<R> {
     #[must_use]
     pub fn standing(&self) -> Standing {
         let member = self.group.identity().id;
-        let removed = self.membership().removed(member);
+        let removed = self.membership().removed(member) || self.group.lost_entry().is_some();
         let leader = self.group.leader().filter(|_| !removed);
         Standing {
             member,

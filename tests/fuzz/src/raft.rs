@@ -73,6 +73,7 @@ fn open(disk: &Arc<SimDisk>, id: u64) -> Group {
         identity: Identity { id: MemberId(id), founders },
         log: LogOptions { segment_bytes: 4096, fsync: false },
         entry_cache_bytes_max: 16,
+        checkpoint: None,
     };
     Group::open(disk.clone(), options, Box::new(SeededRng::new(id))).unwrap().group
 }

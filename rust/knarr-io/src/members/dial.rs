@@ -48,13 +48,15 @@ pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut mes
     loop {
         match dial(&context, to, &address).await {
             Ok(Connection { stream, trust }) => {
-                pause = PAUSE_MIN;
+                let connected = std::time::Instant::now();
                 let (reader, writer) = tokio::io::split(stream);
                 let speaking = trust.limit(async { Ok(speak(writer, &mut messages).await) });
                 tokio::select! {
                     ended = speaking => if matches!(ended, Ok(true)) { return },
                     () = listen(&context, reader) => {}
                 }
+                // A member that refuses this one closes each connection at once.
+                pause = if connected.elapsed() > PAUSE_MAX { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
             }
             Err(_) => pause = (pause * 2).min(PAUSE_MAX),
         }

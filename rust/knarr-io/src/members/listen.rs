@@ -22,8 +22,8 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failed accept (too many open files), so that others can close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of open connections from each member.
-type Open = Arc<Mutex<BTreeMap<MemberId, usize>>>;
+/// The number of open connections from each member, and the address that it gave.
+type Open = Arc<Mutex<BTreeMap<MemberId, (usize, String)>>>;
 
 /// Accepts connections until the runtime ends.
 pub async fn accept(context: Arc<Context>, listener: TcpListener) {
@@ -42,15 +42,14 @@ async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
     // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
     // when they disconnect later.
     let _ = stream.set_nodelay(true).and_then(|()| super::notice_silence(&stream));
-    let greeted = timeout(HELLO_TIMEOUT, greet(&context, stream)).await;
+    let greeted = timeout(HELLO_TIMEOUT, greet(&context, &open, stream)).await;
     // An unknown caller, or a member that was refused and told why.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
-    *open.lock().entry(from).or_default() += 1;
     // However the connection ends, it is no longer counted.
     let _ = trust.limit(hear(&context, stream)).await;
     let last = {
         let mut open = open.lock();
-        let count = open.entry(from).or_default();
+        let (count, _) = open.entry(from).or_default();
         *count -= 1;
         *count == 0
     };
@@ -59,8 +58,21 @@ async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
     }
 }
 
-/// Checks who calls.
-async fn greet(context: &Context, stream: TcpStream) -> std::io::Result<(Connection, MemberId)> {
+/// Counts a connection. False if that member is connected from another address: the caller is a copy of it, or it has
+/// just moved, and its old connections will time out.
+fn admit(open: &Open, from: MemberId, address: &str) -> bool {
+    let mut open = open.lock();
+    let (count, known) = open.entry(from).or_default();
+    if *count > 0 && known != address {
+        return false;
+    }
+    *count += 1;
+    address.clone_into(known);
+    true
+}
+
+/// Checks who calls, and counts the connection.
+async fn greet(context: &Context, open: &Open, stream: TcpStream) -> std::io::Result<(Connection, MemberId)> {
     let Connection { mut stream, trust } = context.credentials.accept(stream).await?;
     let (kind, body) = frame::read(&mut stream).await?;
     let hello = Hello::decode(body).map_err(std::io::Error::other)?;
@@ -74,8 +86,10 @@ async fn greet(context: &Context, stream: TcpStream) -> std::io::Result<(Connect
             Some(Refusal::ANOTHER_CLUSTER)
         } else if MemberId(hello.to) != context.member {
             Some(Refusal::ANOTHER_MEMBER)
+        } else if membership.removed(from) {
+            Some(Refusal::REMOVED)
         } else {
-            membership.removed(from).then_some(Refusal::REMOVED)
+            (!admit(open, from, &hello.address)).then_some(Refusal::ANOTHER_MEMBER)
         }
     };
     if let Some(refusal) = refusal {

@@ -9,6 +9,7 @@
 //! Snapshots use separate connections, so that heartbeats do not wait behind them. proto/members.proto defines the
 //! frames.
 
+mod addresses;
 mod dial;
 mod frame;
 mod listen;
@@ -21,11 +22,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{File, MemberId, Net};
-use knarr_raft::{Identity, Membership, Received};
+use knarr_raft::{Change, Identity, Member, Membership, Received};
 use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
+pub(crate) use addresses::Addresses;
 pub(crate) use tls::Credentials;
 pub use tls::{TlsError, TlsFiles};
 
@@ -59,6 +61,8 @@ pub struct Options {
     pub legacy_tls: Option<TlsFiles>,
     /// The member's identity, as given by a member of the group that it joins; None creates a new group.
     pub invitation: Option<Identity>,
+    /// Where other members are now, by name. Needed only if most members have new addresses at once.
+    pub addresses: BTreeMap<String, String>,
 }
 
 /// Events from the connections for the Raft thread.
@@ -106,12 +110,13 @@ struct Route {
 pub(crate) struct Members {
     context: Arc<Context>,
     routes: BTreeMap<MemberId, Route>,
+    addresses: Addresses,
     runtime: Option<Runtime>,
 }
 
 impl Members {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
-    pub fn start(context: Context, address: SocketAddr) -> std::io::Result<Self> {
+    pub fn start(context: Context, address: SocketAddr, addresses: Addresses) -> std::io::Result<Self> {
         // First of all, because a runtime must not be dropped inside another one.
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
@@ -128,7 +133,7 @@ impl Members {
                 Err(error) => eprintln!("knarr: store: cannot listen for other members: {error}"),
             }
         });
-        Ok(Self { context, routes: BTreeMap::new(), runtime: Some(runtime) })
+        Ok(Self { context, routes: BTreeMap::new(), addresses, runtime: Some(runtime) })
     }
 
     /// The group has changed: connect to new members, and close the connections of removed ones.
@@ -137,23 +142,44 @@ impl Members {
             return;
         }
         self.context.membership.write().clone_from(membership);
+        self.reroute(membership);
+    }
+
+    fn reroute(&mut self, membership: &Membership) {
+        // Announced again, in case the membership had this address only in passing.
+        self.addresses.announce(self.context.member, &self.context.address);
+        self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {
-            Some(member) => member.address == route.address,
+            Some(member) => self.addresses.of(member) == route.address,
             // Keep a member that called and is newer than this membership.
             None => !membership.removed(*id),
         });
         for member in &membership.members {
-            self.reach(member.id, &member.address);
+            self.reach(member.id, &self.address_of(member));
         }
+    }
+
+    /// The address at which a member is reached.
+    pub fn address_of(&self, member: &Member) -> String {
+        self.addresses.of(member).to_owned()
+    }
+
+    /// The change that records a member's new address, if one is due.
+    pub fn address_change(&self) -> Option<Change> {
+        self.addresses.next_change(&self.context.membership.read())
     }
 
     /// A member connected from `address`. A new member knows only the members at the start of the log, and must also
     /// respond to a later leader.
     pub fn called(&mut self, by: MemberId, address: &str) {
-        let known = self.context.membership.read().get(by).is_some();
-        if !known && !address.is_empty() {
-            self.reach(by, address);
+        if address.is_empty() {
+            return;
         }
+        self.addresses.announce(by, address);
+        self.routes.retain(|id, route| *id != by || route.address == address);
+        self.reach(by, address);
+        let membership = self.context.membership.read().clone();
+        self.reroute(&membership);
     }
 
     /// Opens a route to a member if there is none.

@@ -1,0 +1,98 @@
+//! Asks a master for `/readyz`, and learns which group of masters it belongs to.
+//!
+//! A recovery or a restore starts a new group under the same CA, so a certificate does not tell two groups apart. The
+//! header [`GROUP`] does.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Request;
+use http::header::HOST;
+use http_body_util::{BodyExt, Empty};
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
+
+/// A group of masters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    pub id: String,
+    /// How many recoveries and restores led to it.
+    pub recoveries: u64,
+    /// Greater than that of every group that it succeeds; 0 for a cluster's first group.
+    pub founded: u64,
+}
+
+impl Group {
+    /// Whether a host that knows this group may use a master of `other`. None: a master of a release that names no
+    /// group, and which can therefore not have founded a later one.
+    #[must_use]
+    pub fn admits(&self, other: Option<&Self>) -> bool {
+        other.map_or(self.founded == 0, |other| other.id == self.id || other.founded > self.founded)
+    }
+}
+
+/// A master's response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readiness {
+    pub ready: bool,
+    /// Its group, and its id as a member.
+    pub member: Option<(Group, u64)>,
+}
+
+/// Reads ID/RECOVERIES/FOUNDED/MEMBER. Later releases may append fields.
+fn parse_member(text: &str) -> Option<(Group, u64)> {
+    let mut fields = text.split('/');
+    let id = fields.next()?.to_owned();
+    let mut number = || fields.next()?.parse().ok();
+    Some((Group { id, recoveries: number()?, founded: number()? }, number()?))
+}
+
+/// Asks several masters at once. None for each that does not respond in time.
+pub async fn ask_all(tls: &Arc<ClientConfig>, masters: &[SocketAddr], limit: Duration) -> Vec<Option<Readiness>> {
+    let ask = async |master: &SocketAddr| {
+        let asked = async { Probe::dial(tls.clone(), *master).await?.ask().await };
+        tokio::time::timeout(limit, asked).await.ok()?
+    };
+    futures_util::future::join_all(masters.iter().map(|master| ask(master))).await
+}
+
+/// A connection for these requests.
+pub(crate) struct Probe {
+    pub master: SocketAddr,
+    sender: SendRequest<Empty<Bytes>>,
+    /// The pauses between two requests that the master wants.
+    pub factor: u32,
+}
+
+impl Probe {
+    pub async fn dial(tls: Arc<ClientConfig>, master: SocketAddr) -> Option<Self> {
+        let tcp = TcpStream::connect(master).await.ok()?;
+        let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
+        let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
+        // It ends when the sender is dropped, or with an error that the next request reports.
+        tokio::spawn(async move { drop(connection.await) });
+        Some(Self { master, sender, factor: 1 })
+    }
+
+    /// None: the connection broke.
+    pub async fn ask(&mut self) -> Option<Readiness> {
+        let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(Empty::new()).ok()?;
+        self.sender.ready().await.ok()?;
+        let answer = self.sender.send_request(request).await.ok()?;
+        let ready = answer.status().is_success();
+        let header = |name| answer.headers().get(name)?.to_str().ok();
+        let factor = header(POLL_FACTOR).and_then(|value| value.parse().ok());
+        self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
+        let member = header(GROUP).and_then(parse_member);
+        answer.into_body().collect().await.ok()?;
+        Some(Readiness { ready, member })
+    }
+}

@@ -1,0 +1,56 @@
+//! Where members are now, if that is not the address in the membership.
+//!
+//! A new address has to be committed like any change, but for that the members must first reach each other. So a
+//! member is called back at the address from which it called, and the owner can name addresses at the start.
+
+use std::collections::BTreeMap;
+
+use knarr_base::MemberId;
+use knarr_raft::{Change, Member, Membership};
+
+struct Moved {
+    address: String,
+    /// The member itself has announced it. An address that the owner gave may be mistyped, and is never committed.
+    confirmed: bool,
+}
+
+/// The members whose address differs from that in the membership.
+#[derive(Default)]
+pub(crate) struct Addresses(BTreeMap<MemberId, Moved>);
+
+impl Addresses {
+    /// given: addresses by name.
+    pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
+        let moved = |member: &Member| {
+            let address = given.get(&member.name).filter(|address| **address != member.address)?.clone();
+            Some((member.id, Moved { address, confirmed: false }))
+        };
+        Self(membership.members.iter().filter_map(moved).collect())
+    }
+
+    /// The address at which a member is reached.
+    pub fn of<'a>(&'a self, member: &'a Member) -> &'a str {
+        self.0.get(&member.id).map_or(&member.address, |moved| &moved.address)
+    }
+
+    /// A member says that it listens at `address`.
+    pub fn announce(&mut self, id: MemberId, address: &str) {
+        self.0.insert(id, Moved { address: address.to_owned(), confirmed: true });
+    }
+
+    /// Forgets what the membership has caught up with.
+    pub fn prune(&mut self, membership: &Membership) {
+        self.0.retain(|id, moved| match membership.get(*id) {
+            Some(member) => member.address != moved.address,
+            None => !membership.removed(*id),
+        });
+    }
+
+    /// The next change that brings the membership up to date. A learner is described once it votes.
+    pub fn next_change(&self, membership: &Membership) -> Option<Change> {
+        self.0.iter().filter(|(_, moved)| moved.confirmed).find_map(|(id, moved)| {
+            let member = membership.get(*id).filter(|member| member.voter && member.address != moved.address)?;
+            Some(Change::Describe(Member { address: moved.address.clone(), ..member.clone() }))
+        })
+    }
+}

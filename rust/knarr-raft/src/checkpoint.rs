@@ -1,0 +1,37 @@
+//! What a member's owner recorded about it outside of its directory. Files that were deleted, or put back from an
+//! earlier copy, can be valid in themselves; only such a record shows the loss.
+
+use knarr_base::{LogIndex, MemberId};
+
+use crate::error::OpenError;
+use crate::identity::Identity;
+
+/// A member and an entry that it had applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checkpoint {
+    /// The id of its group.
+    pub cluster: u64,
+    pub member: MemberId,
+    pub applied: LogIndex,
+}
+
+impl Checkpoint {
+    /// Checks the directory before anything in it is created.
+    pub(crate) fn check_files(&self, identity: Option<&Identity>, has_log: bool) -> Result<(), OpenError> {
+        let identity = identity.ok_or(OpenError::Missing { what: "the file `member` is" })?;
+        if (identity.founders.cluster, identity.id) != (self.cluster, self.member) {
+            return Err(OpenError::Replaced);
+        }
+        // A restored directory gets its log when it is first opened.
+        if has_log || self.applied.0 == 0 {
+            Ok(())
+        } else {
+            Err(OpenError::Missing { what: "the files log-*.seg are" })
+        }
+    }
+
+    /// An applied entry is committed, and so is never removed from the end of the log.
+    pub(crate) fn check_last(&self, last: LogIndex) -> Result<(), OpenError> {
+        if last < self.applied { Err(OpenError::RolledBack { last, applied: self.applied }) } else { Ok(()) }
+    }
+}
