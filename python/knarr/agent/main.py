@@ -31,13 +31,16 @@ async def serve(
         starting = asyncio.create_task(_start(agent, on_ready, companions))
         stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
         releasing = asyncio.create_task(_release_memory_regularly())
-        await asyncio.wait((starting, stopping, down), return_when=asyncio.FIRST_COMPLETED)
+        displaced = asyncio.create_task(agent.node.displaced.wait())
+        await asyncio.wait((starting, stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
-        await asyncio.wait((stopping, down), return_when=asyncio.FIRST_COMPLETED)
-        starting.cancel()
-        down.cancel()
-        releasing.cancel()
+        await asyncio.wait((stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
+        for task in (starting, down, releasing, displaced):
+            task.cancel()
+        if agent.node.displacement is not None:
+            stopping.cancel()
+            raise agent.node.displacement
         if not stop.is_set():
             shutdown = asyncio.create_task(agent.shut_down())
             await asyncio.wait((stopping, shutdown), return_when=asyncio.FIRST_COMPLETED)

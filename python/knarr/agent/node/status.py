@@ -22,10 +22,12 @@ from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
 from knarr.network.pod_ranges import FOLLOWS
 
 from ..config import LEVEL, AgentConfig
+from ..errors import AgentError
 from ..host import cni
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
+from .duplicate import copy_error, foreign_address, is_renewed
 from .machine import Machine as Machine
 from .machine import allocatable, capacity, extended_changes, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -38,6 +40,8 @@ VOLUMES = "knarr.dev/volumes"
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 LEASE_NAMESPACE = "kube-node-lease"
+JOINED_FROM = "knarr.dev/address"
+"""The annotation of a Lease with the address of the host that was given the name."""
 LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
@@ -183,6 +187,9 @@ class NodeStatus:
         self.ready = asyncio.Event()
         self.registered = asyncio.Event()
         self.machine = measure(config.data_dir)
+        self._may_renew = asyncio.Lock()
+        self.displaced = asyncio.Event()
+        self.displacement: AgentError | None = None
 
     def allocatable(self) -> Mapping[str, str]:
         return allocatable(self.machine, self._config)
@@ -357,6 +364,7 @@ class NodeStatus:
                 return
             except AlreadyExists:
                 self.node = await self._client.get(NODES, config.node_name)
+        await self._stand_back_from_duplicate(is_starting=True)
         wanted = labels(config)
         have = self.node["metadata"].get("labels") or {}
         patch: dict[str, Any] = {}
@@ -367,6 +375,26 @@ class NodeStatus:
             patch["spec"] = self._range()
         if patch:
             self.node = await self._client.patch(NODES, config.node_name, patch)
+
+    async def _stand_back_from_duplicate(self, is_starting: bool = False) -> None:
+        """If the Node has another host's address, and that host renews the Lease, set `displaced` and never return."""
+        name, own = self._config.node_name, self._config.node_ip
+        if not (other := foreign_address(self.node, own)):
+            return
+
+        async def renew_time() -> str:
+            try:
+                lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
+            except NotFound:
+                return ""
+            has_just_joined = is_starting and (lease["metadata"].get("annotations") or {}).get(JOINED_FROM) == own
+            return "" if has_just_joined else str((lease.get("spec") or {}).get("renewTime") or "")
+
+        async with self._may_renew:
+            if await is_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
+                self.displacement = copy_error(name, other)
+                self.displaced.set()
+                await asyncio.Event().wait()
 
     def _range(self) -> dict[str, Any]:
         return {"podCIDR": self._had[0], "podCIDRs": list(self._had)} if self._had else {}
@@ -388,6 +416,8 @@ class NodeStatus:
             self.ready.clear()
 
     async def _report(self, heartbeat: bool) -> None:
+        if self._reported:
+            await self._stand_back_from_duplicate()
         due = heartbeat or time.monotonic() - self._reported > REPORT_PERIOD_SECONDS
         status = await self._status(due)
         old = self.node.get("status") or {}
@@ -448,7 +478,8 @@ class NodeStatus:
                 await asyncio.sleep(LEASE_PERIOD_SECONDS)
                 continue
             try:
-                await self._renew()
+                async with self._may_renew:
+                    await self._renew()
             except (NotFound, Conflict, AlreadyExists):
                 # Somebody else has changed it: read it again and renew immediately.
                 self._lease = None
