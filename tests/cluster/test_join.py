@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 from clusters import KNARR, Cluster, Done, cluster, eventually, run
-from knarr.cluster.join import told
+from knarr.cluster.join_request import told
 from knarr.cluster.refusal import Refusal
 from knarr.kits.certificates import key_hash, make_key, request
 

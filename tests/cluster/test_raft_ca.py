@@ -12,7 +12,7 @@ import raft_port
 from clusters import KNARR, Cluster, cluster, eventually, run
 from knarr.cluster import pki, raft_ca
 from knarr.cluster.config import load
-from knarr.cluster.join import told
+from knarr.cluster.join_request import told
 from knarr.cluster.refusal import Refusal
 
 ADDRESS, OTHER = "127.77.0.91", "127.77.0.92"

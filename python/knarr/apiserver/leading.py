@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from knarr.apiserver import bootstrap
 from knarr.apiserver.bootstrap.objects import publish_client_ca
 from knarr.apiserver.local import Local
+from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.policies import TypeChecks
 from knarr.errors import StatusError
 
@@ -72,9 +73,10 @@ class Leading:
             self._term = term
         self._write_pending(local)
         masters, written = self._masters(), self._published[1]
-        if masters != self._published[0] or time.monotonic() - written > _REPAIR:
-            bootstrap.publish(local, masters, options.port)
-            self._published = (masters, time.monotonic())
+        members = [] if options.etcd else api_addresses(self._server.store.members()[1])  # etcd lists those that run
+        if [*masters, *members] != self._published[0] or time.monotonic() - written > _REPAIR:
+            bootstrap.publish(local, masters, options.port, members)
+            self._published = ([*masters, *members], time.monotonic())
         self._types.look(local)
 
     def _write_pending(self, local: Local) -> None:

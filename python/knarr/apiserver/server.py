@@ -62,7 +62,8 @@ class Options:
     KubeSchedulerConfiguration. node_ports: the first and the last NodePort. security: the settings that a joining
     master inherits. security_fingerprints: the same, as masters compare them. encryption_file: the keys of encrypted
     Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption.
-    login: the arguments of `_core.Gateway.set_authentication`. admission: the settings of plugins, by name."""
+    login: the arguments of `_core.Gateway.set_authentication`. admission: the settings of plugins, by name.
+    checkpoint: what the embedded store must hold, in the form of `_core.Store.open`."""
 
     store_dir: str
     pki_dir: str
@@ -85,6 +86,7 @@ class Options:
     audit: AuditOptions | None = None
     login: tuple[bytes, Sequence[str]] | None = None
     admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    checkpoint: tuple[int, int, int] | None = None
 
 
 class ApiServer:
@@ -143,6 +145,8 @@ class ApiServer:
         self.security_fingerprints: Mapping[str, str] = {}
         self.host_metrics: Callable[[], str] = str  # further text for /metrics
         self.audit_backends: list[Backend] = []
+        self.group: Object | None = None  # this master's group: id, recoveries, founded
+        self.hear_of_group: Callable[[Any], None] | None = None  # another master names its own
         self.set_documents(authn["ca"])
 
     @classmethod
@@ -158,10 +162,12 @@ class ApiServer:
                 store = _core.Store.connect(dict(options.etcd))
             else:
                 member = None if options.member is None else dict(options.member)
-                store = _core.Store.open(options.store_dir, fsync=options.fsync, member=member)
+                store = _core.Store.open(
+                    options.store_dir, fsync=options.fsync, member=member, checkpoint=options.checkpoint
+                )
         except OSError as error:
-            embedded = f"see {options.store_dir}, or start with another --data-dir"
-            raise OpenError(str(error), embedded if options.etcd is None else "check etcd and its logs") from None
+            embedded = f"check the disk of {options.store_dir} and the port for other masters; see docs/recovery.md"
+            raise OpenError(str(error), embedded if options.etcd is None else "check etcd and its logs") from error
         encryption = EncryptionManager.open(store, key_file, options)
         pki = Path(options.pki_dir)
         authn = {

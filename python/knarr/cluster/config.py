@@ -13,7 +13,7 @@ import json
 import os
 import secrets
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -288,6 +288,12 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     if is_changed and os.path.exists(config.paths.store):
         return dataclasses.replace(config, previous_service_cidr=saved_service_cidr)
     return config
+
+
+def with_defaults(config: Config, fields: Sequence[str]) -> Config:
+    """These settings, with some fields reset."""
+    defaults: dict[str, Any] = {name: DEFAULTS[name] for name in fields}
+    return dataclasses.replace(config, **defaults)
 
 
 def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:

@@ -1,23 +1,20 @@
-"""This host as a member of the cluster: lists the masters, and removes this host or recovers it as the only master.
-
-Functions that access the store's directory directly (`recover`) need the server to be stopped.
-"""
+"""This host as a member of the cluster: lists the masters, removes hosts, and records new addresses."""
 
 from __future__ import annotations
 
+import dataclasses
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
 from knarr.client.drain import Options, cordon, evict, has_ended, verdict
 from knarr.client.errors import ApiError, NotFound
-from knarr.cluster import deletion, lifecycle
-from knarr.cluster.config import Config
+from knarr.cluster import address, deletion, group_record, lifecycle, startup, store_guard
+from knarr.cluster.config import Config, bracketed
 from knarr.cluster.health import call, failing_as, with_master
-from knarr.cluster.key_file import check_key_file
-from knarr.cluster.masters import remember
+from knarr.cluster.masters import api_address, remember
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.registration import CONTROL_PLANE
 from knarr.cluster.rotation_state import value_in
@@ -26,6 +23,7 @@ from knarr.kits.deadline import Deadline
 
 MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
 DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
@@ -75,10 +73,10 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
         say(advice_after_master(config, name))
 
 
-def found(config: Config, path: str) -> dict[str, Any]:
+def found(config: Config, path: str, others: bool = False) -> dict[str, Any]:
     """An object; empty if it does not exist."""
     try:
-        return call(config, "GET", path)
+        return call(config, "GET", path, others=others)
     except NotFound:
         return {}
 
@@ -94,11 +92,16 @@ def advice_after_master(config: Config, name: str) -> str:
 def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) -> None:
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
     confirm: called once those are listed, before anything changes. Raises Refusal."""
+    if original := original_address(config):
+        raise store_guard.copy_of(config.node_name, original)
     if config.master:
         members = group(config)["members"]
         remember(config, [api_address(each["address"]) for each in members])
         if not any(each["voter"] and each["name"] != config.node_name for each in members):
             raise Refusal("this is the only master", "to delete the cluster, use `knarr reset`")
+        if not config.store:  # before the pods are evicted
+            with failing_as("this master cannot leave"):
+                call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
     doomed = deletion.announce(config, say, leaving=True)  # after the drain, a node may not read its volumes
     confirm()
     drain(config, say)
@@ -113,12 +116,6 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
     if config.master:
         say(advice_after_master(config, config.node_name))
     deletion.delete_after_leaving(config, doomed, say)
-
-
-def api_address(member: str) -> str:
-    """The API address of a member: its port is one below that for replication."""
-    host, _, port = member.rpartition(":")
-    return f"{host}:{int(port) - 1}"
 
 
 def drain(config: Config, say: Say) -> None:
@@ -160,21 +157,36 @@ def evictable(config: Config) -> list[dict[str, Any]]:
     return [pod for pod in pods if verdict(pod, DRAIN).remove and not has_ended(pod)]
 
 
-def recover(config: Config, say: Say) -> None:
-    """Start a new cluster with only this master, after a majority is lost for good. Raises Refusal."""
-    from knarr import _core
+def original_address(config: Config) -> str:
+    """The address of another host that is alive under this host's name; "" if there is none, or no master tells."""
+    from knarr.agent.node.duplicate import foreign_address
+    from knarr.apiserver.routes.join import renewed
 
-    if not config.master:
-        raise Refusal("this host is a node, and has no copy of the data", "run it on one of the remaining masters")
-    if config.store:
-        raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
-    check_key_file(config)  # the running server may have the last copy of the key
-    lifecycle.end_servers(config, say)
-    config.paths.invitation.unlink(missing_ok=True)
     try:
-        _core.Store.recover(config.paths.store, config.node_name, config.member_address)
-    except OSError as cause:
-        raise Refusal(str(cause), f"see {config.paths.store}") from None
-    config.paths.masters.unlink(missing_ok=True)
-    say(f"{config.node_name} is now the only master")
-    lifecycle.up_detached(config, say)
+        node, lease = (found(config, path + config.node_name, others=True) for path in (NODES, LEASES))
+    except (ApiError, Refusal):
+        return ""
+    other = foreign_address(node, "")
+    return other if other and not address.is_local(other) and renewed(lease) else ""
+
+
+def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
+    """Tell this host the new IP addresses of masters, by name, and start it with them. Raises Refusal, OSError."""
+    record = group_record.read(config)
+    if config.master:
+        names = {config.node_name, *(record.masters if record else ())}
+        if unknown := sorted(moved.keys() - names):
+            raise Refusal(f"there is no master {unknown[0]}", f"this host knows {', '.join(sorted(names))}")
+        own = moved.get(config.node_name, config.node_ip)
+        if config.node_name in moved and not address.is_local(own):
+            raise Refusal(f"this host is {config.node_name}, and does not have the address {own}", "check the command")
+        config = dataclasses.replace(config, node_ip=own)
+    config = startup.with_current_address(config, say) if config.master else config
+    lifecycle.end_servers(config, say)
+    record = group_record.read(config)  # the server has written it once more
+    ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
+    listed = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
+    if config.master and record is not None:
+        group_record.write(config, dataclasses.replace(record, masters=record.masters | listed))
+    remember(config, list(listed.values()))
+    lifecycle.up_detached(startup.with_current_address(config, say), say)

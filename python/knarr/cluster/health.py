@@ -41,12 +41,20 @@ def no_response(url: str, cause: Exception) -> str:
 
 
 def with_master(
-    config: Config, request: Callable[[HttpClient], Awaitable[T]], *, others: bool = False, seconds: float = 0
+    config: Config,
+    request: Callable[[HttpClient], Awaitable[T]],
+    *,
+    others: bool = False,
+    seconds: float = 0,
+    at: str = "",
 ) -> T:
     """Send a request to this host's server or, on a node, to the first master that accepts it. others: not to this
-    host's own server. Raises ApiError for an error response, and Refusal if there is no response."""
+    host's own server. at: only to this ADDRESS:PORT. Raises ApiError for an error response, and Refusal if there is no
+    response."""
     urls = [f"https://{each}" for each in known(config)]
-    if config.master:
+    if at:
+        urls = [f"https://{at}"]
+    elif config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
     return _with_first(config, urls, request, seconds)
 
@@ -70,6 +78,14 @@ def call(
     """`with_master` for one request with JSON in both directions. An empty response gives an empty object."""
     data = None if body is None else json.dumps(body).encode()
     response = with_master(config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds)
+    result: dict[str, Any] = json.loads(response or b"{}")
+    return result
+
+
+def call_at(config: Config, address: str, method: str, path: str, body: Any = None) -> dict[str, Any]:
+    """Like `call`, but to the master at ADDRESS:PORT."""
+    data = None if body is None else json.dumps(body).encode()
+    response = with_master(config, lambda http: http.request(method, path, body=data), seconds=SECONDS_MAX, at=address)
     result: dict[str, Any] = json.loads(response or b"{}")
     return result
 

@@ -117,8 +117,14 @@ def begin(config: Config) -> None:
     detached supervisor does not need them and should not load them."""
     from knarr.cluster.prepare import prepare
 
+    def check_store() -> None:
+        from knarr.cluster import store_guard
+
+        store_guard.check(config)
+
     try:
         refuse_unfit(config, say_on_stderr)
+        in_child(check_store, "the store could not be checked")
         prepare(config)
     except Refusal as refusal:
         # a refusal of new flags says nothing about the saved cluster

@@ -7,19 +7,41 @@ the forwarder.
 
 from __future__ import annotations
 
+import asyncio
+import dataclasses
 import json
 import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from knarr.cluster import group_record
 from knarr.cluster.config import Config, bracketed, write_private
 
 if TYPE_CHECKING:
     from knarr import _core
 
 AGENT_STOP_SECONDS_MAX = 30.0
+GROUP_POLL_SECONDS = 1.0
+MEMBERS_ANNOTATION = "knarr.dev/masters"  # of the EndpointSlice: all members, also those that are down
 KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
+
+
+def own_address(config: Config) -> str:
+    """ADDRESS:PORT of this master's API."""
+    return f"{bracketed(config.node_ip)}:{config.port}"
+
+
+def api_address(member: str) -> str:
+    """The API address of a member: its port is one below that for replication."""
+    host, _, port = member.rpartition(":")
+    return f"{host}:{int(port) - 1}"
+
+
+def member_address(api: str) -> str:
+    """The reverse of `api_address`."""
+    host, _, port = api.rpartition(":")
+    return f"{host}:{int(port) + 1}"
 
 
 def known(config: Config) -> list[str]:
@@ -29,24 +51,24 @@ def known(config: Config) -> list[str]:
     except (OSError, ValueError):
         listed = []
     found = [each for each in listed if isinstance(each, str)] if isinstance(listed, list) else []
-    return found or [f"{bracketed(config.node_ip)}:{config.port}" if config.master else config.join]
+    return found or [own_address(config) if config.master else config.join]
 
 
-def remember(config: Config, masters: Sequence[str]) -> list[str]:
-    """Save the current masters, and return them with all recently known ones: one that is not listed now may later be
-    the only one left. Raises OSError."""
+def remember(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
+    """Save masters, and return all known ones. Unless the list is complete, the recently known ones stay: one that does
+    not serve now may later be the only one left. Raises OSError."""
     before = known(config)
-    found = list(dict.fromkeys([*masters, *before]))[:KNOWN_MAX]
+    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:KNOWN_MAX]
     if found != before or not config.paths.masters.exists():
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
 
 
-def introduce(config: Config, master: str) -> None:
+def introduce(config: Config, master: str, has_new_group: bool = False) -> None:
     """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises OSError."""
     from knarr.cluster.supervisor import role_of, supervisor_of
 
-    if master not in (*known(config), config.join):
+    if has_new_group or master not in (*known(config), config.join):
         remember(config, [master])
         if supervisor_of(config) is not None and (agent := role_of(config, "agent")) is not None:
             agent.end(AGENT_STOP_SECONDS_MAX)  # its successor reads the list, and finds the pods
@@ -56,12 +78,30 @@ def forward(config: Config) -> _core.Forwarder:
     """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
     from knarr import _core
 
-    own = f"{bracketed(config.node_ip)}:{config.port}" if config.master else ""
+    own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
     made = _core.Forwarder(authority.read_bytes(), own, authority)
     made.set_masters(known(config))
+    if (record := group_record.read(config)) is not None:
+        made.set_group(*dataclasses.astuple(record.latest))
     made.serve(config.forwarder_host, config.forwarder_port)
     return made
+
+
+async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
+    """Record the group that the forwarder uses. Returns when that has become another one."""
+    first = None
+    while True:
+        if (fields := forwarder.group()) is not None:
+            group = group_record.Group(*fields)
+            if group != first and not config.master:  # a master's server keeps its record
+                record = group_record.read(config)
+                if record is None or group.founded > record.group.founded:
+                    group_record.write(config, group_record.Record(group))
+            if first is not None and group.id != first.id:
+                return
+            first = group
+        await asyncio.sleep(GROUP_POLL_SECONDS)
 
 
 async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
@@ -76,7 +116,8 @@ async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]],
         if event == "DELETED" or not masters:
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
-            heard(remember(config, masters), masters)
+            members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
+            heard(remember(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
             log.warning("the list of masters could not be saved: error=%s", error)
             heard(masters, masters)

@@ -13,9 +13,11 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import raft_ca, stores
-from knarr.cluster.config import Config, load, write_private
+from knarr.cluster import group_record, raft_ca, store_guard, stores
+from knarr.cluster.config import Config, load, with_defaults, write_private
 from knarr.cluster.config_checks import checked
+from knarr.cluster.group_record import Group, Record
+from knarr.cluster.recovery import begin_group
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import role_of, supervisor_of
 
@@ -54,19 +56,23 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
     moved = checked(
         dataclasses.replace(config, store=target, store_prefix=prefix, store_cluster=secrets.token_hex(8), **files)
     )
+    if problem := store_guard.local_problem(config):
+        raise problem
     begun = time.monotonic()
     try:
-        store = _core.Store.open(config.paths.store)
+        store = _core.Store.open(config.paths.store, checkpoint=store_guard.checkpoint(config))
         try:
             records, revision, kept = store.copy(stores.connection(moved) | {"known": False})
         finally:
             store.close()
     except OSError as cause:
         raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
+    earlier = latest_group(config)
     put_aside(config)
     # etcd has its own feature level, at which an older version may run and copy the data back
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
+    group_record.write(moved, Record(group_record.successor(moved.store_cluster, earlier)))
     moved.save()
     how = "each with its revision" if kept else "with new revisions, because others use this etcd"
     say(f"{records} records copied and compared in {time.monotonic() - begun:.1f} s, {how}; revision {revision}")
@@ -95,7 +101,7 @@ def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -
                 raise Refusal(f"master {', '.join(others)} is running", "stop all masters first: `knarr down`")
             store.save(saved)
             put_aside(config)
-            _core.Store.restore(config.paths.store, saved, config.node_name, config.member_address)
+            new_id = _core.Store.restore(config.paths.store, saved, config.node_name, config.member_address)
             restored = _core.Store.open(config.paths.store)
             try:
                 differs = store.difference(restored)
@@ -110,10 +116,16 @@ def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -
         raise Refusal(str(cause), "the data in etcd is unchanged") from None
     finally:
         saved.unlink(missing_ok=True)
-    dataclasses.replace(config, store="", store_cluster="", store_ca=None, store_cert=None, store_key=None).save()
+    with_defaults(config, stores.EXTERNAL).save()
+    begin_group(config, group_record.successor(new_id, latest_group(config)), [])
     took = f"{time.monotonic() - begun:.1f} s"
     say(f"{records} records copied and compared in {took}, each with its revision; revision {revision}")
     say(f"start the cluster with `knarr up`; the old data stays in etcd under {config.store_prefix}")
+
+
+def latest_group(config: Config) -> Group | None:
+    record = group_record.read(config)
+    return None if record is None else record.latest
 
 
 def old(config: Config) -> Path:

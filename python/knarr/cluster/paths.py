@@ -53,6 +53,16 @@ class Paths:
         return self.data_dir / "invitation"
 
     @property
+    def group(self) -> Path:
+        """This host's group of masters, and on a master how far its store has come."""
+        return self.data_dir / "group.json"
+
+    @property
+    def replaced(self) -> Path:
+        """The stores and keys that a restore or a join has replaced."""
+        return self.data_dir / "replaced"
+
+    @property
     def backups(self) -> Path:
         """The default directory of backups."""
         return self.data_dir / "backups"

@@ -24,6 +24,8 @@ ABOUT: Final = "about.json"
 STORE: Final = "store"
 SUMS: Final = "SHA256SUMS"
 KEYS: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "pki/sa.pub")
+ENCRYPTION_KEYS: Final = "encryption-config.yaml"
+SECURITY_SETTINGS: Final = "security.json"
 MEMBER_BYTES_MAX: Final = 16 << 20  # of all but the store
 
 

@@ -11,35 +11,28 @@ import json
 import os
 import shutil
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr import _core
 from knarr.cluster import backup_settings, encryption, masters, security, snapshot_file
-from knarr.cluster.config import Config, bracketed, is_given, remembered, resolved, settle, write_private
+from knarr.cluster.config import Config
 from knarr.cluster.group import group
 from knarr.cluster.health import call, failing_as
-from knarr.cluster.prepare import alone, make_data_dir, undo
+from knarr.cluster.prepare import alone
 from knarr.cluster.refusal import Refusal, refused_by_machine
-from knarr.cluster.settings import SECURITY
-from knarr.cluster.snapshot_file import KEYS, Contents
+from knarr.cluster.restore import create_store
+from knarr.cluster.restore import restore as restore
+from knarr.cluster.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
 from knarr.cluster.supervisor import role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits import age, age_keys
 from knarr.kits.deadline import Deadline
 from knarr.kits.paths import make_directory, sync_directory
 
-ENCRYPTION_KEYS = "encryption-config.yaml"
-SECURITY_SETTINGS = "security.json"
 NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
 SAVE_SECONDS_MAX = 600.0  # without the file growing
-# A restored store continues at a revision that the lost one cannot have reached.
-SKIPPED_REVISIONS = 10**9
-SKIPPED_REVISIONS_PER_SECOND = 100_000
-Say = Callable[[str], None]
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
@@ -117,6 +110,7 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
     backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
         "cluster": found["cluster"],
+        "group": found.get("group"),
         "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
         "by": config.node_name,
         "masters": masters.known(config),
@@ -182,14 +176,6 @@ def loaded(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
     return contents
 
 
-def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> None:
-    try:
-        _core.Store.restore(store, data, name, address, skipped_revisions)
-    except OSError as cause:
-        hint = "check that the file is complete and that there is enough space"
-        raise Refusal(f"{file} cannot be restored: {cause}", hint) from None
-
-
 def create_key(file: Path) -> str:
     """Write a new private key, as `age-keygen` does. Returns its public key. Raises Refusal, OSError."""
     identity = age.new_identity()
@@ -204,58 +190,3 @@ def create_key(file: Path) -> str:
         os.fsync(descriptor)
     sync_directory(file.parent)
     return recipient
-
-
-def restore(
-    data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
-) -> None:
-    """Make this host the first master of the cluster in a snapshot. An interrupted call can be repeated. Raises
-    Refusal, OSError."""
-    directory = resolved(data_dir)
-    if remembered(directory):
-        hint = "delete it with `knarr reset`, or name another directory with --data-dir"
-        if file.resolve().is_relative_to(Path(directory).resolve()):
-            hint = f"first copy the snapshot out of that directory! Then {hint}"
-        raise Refusal(f"{directory} holds a cluster", hint)
-    if given.get("store"):
-        raise Refusal("a snapshot is restored into a data directory", "leave out --store, then use `knarr store copy`")
-    contents = snapshot_file.read(file, identities)
-    config, files = restored_settings(directory, contents, given)
-    paths, there = config.paths, config.paths.data_dir.exists()
-    make_data_dir(paths)
-    fresh, data = not any(paths.data_dir.iterdir()), paths.run / "restored"
-    if paths.store.exists() and not data.exists():  # otherwise the store is that of an interrupted restore
-        raise Refusal(f"{paths.store} holds data", "move it away, or name another directory with --data-dir")
-    try:
-        for each in (paths.pki, paths.run):
-            make_directory(each, 0o700)
-        if snapshot_file.read(file, identities, data) != contents:
-            raise Refusal(f"{file} changed while it was being restored", "run the command again")
-        for name, content in files.items():
-            write_private(paths.data_dir / name, content)
-        if ENCRYPTION_KEYS in contents.files:
-            encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
-        shutil.rmtree(paths.store, ignore_errors=True)
-        age_seconds = max(0, time.time() - datetime.datetime.fromisoformat(contents.about["taken"]).timestamp())
-        skipped = SKIPPED_REVISIONS + int(age_seconds) * SKIPPED_REVISIONS_PER_SECOND
-        create_store(file, paths.store, data, config.node_name, config.member_address, skipped)
-        security.with_files_read(config, say).save()
-    except BaseException:
-        if fresh:
-            undo(paths, there)
-        raise
-    data.unlink()
-    known = contents.about.get("masters", [])
-    if known and f"{bracketed(config.node_ip)}:{config.port}" not in known:
-        say(f"warning: existing nodes look for a master at {', '.join(known)}; see docs/recovery.md")
-    say(f"the cluster of {contents.about['taken']} is in {directory}: start it with `knarr up`")
-
-
-def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:
-    """The snapshot's settings unless others are given, and the files for the data directory. Raises Refusal."""
-    values = {**contents.about["settings"], **{name: value for name, value in given.items() if is_given(value)}}
-    own = {each.key: each.field for each in SECURITY if each.field in values}
-    saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))
-    bare = settle(directory, {name: value for name, value in values.items() if name not in own.values()})
-    inherited, files = security.inherited(bare, {key: value for key, value in saved.items() if key not in own})
-    return settle(directory, values | inherited), files | {name: contents.files[name] for name in KEYS}

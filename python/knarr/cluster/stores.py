@@ -21,6 +21,7 @@ SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
 PREFIX = re.compile(r"(/[-A-Za-z0-9_.]+)+")
 FILES = ("store_ca", "store_cert", "store_key")
+EXTERNAL = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
 
 
 def members(config: Config) -> list[str]:

@@ -11,7 +11,8 @@ import pytest
 from knarr.client.errors import of_status
 from knarr.cluster import pki, registration, tokens
 from knarr.cluster.config import load, settle
-from knarr.cluster.join import checked_server, join, refuse_clock, told
+from knarr.cluster.join import checked_server, join
+from knarr.cluster.join_request import refuse_clock, told
 from knarr.cluster.refusal import Refusal
 
 TOKEN, HASH = "abcdef.0123456789abcdef", "sha256:" + "0" * 64

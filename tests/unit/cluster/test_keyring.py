@@ -13,7 +13,7 @@ from cryptography import x509
 from knarr.apiserver.routes.join import KEYS as KEY_FILES
 from knarr.cluster import keyring, pki, rotation_state
 from knarr.cluster.config import Config
-from knarr.cluster.join import authority_with
+from knarr.cluster.join_request import authority_with
 from knarr.cluster.rotation import hosts_behind
 from knarr.cluster.rotation_state import ANNOTATION, KEYS, RETIRED, Rotation
 from knarr.kits import paths

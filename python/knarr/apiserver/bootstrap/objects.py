@@ -18,6 +18,7 @@ from knarr.kits.pem import blocks
 
 Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
+MEMBERS_ANNOTATION = "knarr.dev/masters"
 # How the gateway names the user to aggregated API servers, and the common name in its certificate.
 REQUEST_HEADERS = {
     "requestheader-username-headers": "X-Remote-User",
@@ -160,8 +161,9 @@ def kubernetes_service(address: str, port: int) -> Object:
     }
 
 
-def publish(local: Local, masters: list[str], port: int) -> None:
-    """Let Service default/kubernetes lead to these addresses, as Endpoints and as EndpointSlice."""
+def publish(local: Local, masters: list[str], port: int, members: Iterable[str] = ()) -> None:
+    """Let Service default/kubernetes lead to these addresses, as Endpoints and as EndpointSlice. members: ADDRESS:PORT
+    of all masters, also those that are down, so that hosts can forget the removed ones."""
     if not masters or any(ip_address(each).is_loopback for each in masters):
         return  # no pod could reach it there, and Kubernetes refuses such endpoints
     ports = [{"name": "https", "port": port, "protocol": "TCP"}]
@@ -175,7 +177,7 @@ def publish(local: Local, masters: list[str], port: int) -> None:
         },
         "subsets": [{"addresses": [{"ip": each} for each in masters], "ports": ports}],
     }
-    slice_ = {
+    slice_: Object = {
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
         "metadata": {
@@ -188,7 +190,13 @@ def publish(local: Local, masters: list[str], port: int) -> None:
         "ports": ports,
     }
     put(local, endpoints, ("subsets",))
-    put(local, slice_, ("endpoints", "ports"))
+    found = local.get(slice_) or slice_
+    annotations = found["metadata"].get("annotations", {}).copy()
+    annotations.pop(MEMBERS_ANNOTATION, None)
+    annotations |= {MEMBERS_ANNOTATION: listed} if (listed := " ".join(members)) else {}
+    metadata = {key: value for key, value in found["metadata"].items() if key != "annotations"}
+    metadata |= {"annotations": annotations} if annotations else {}
+    put(local, slice_ | {"metadata": metadata}, ("endpoints", "ports", "metadata"))
 
 
 def publish_client_ca(

@@ -40,7 +40,7 @@ _SHARED_SECRETS: Final = ("ca.key", "sa.key")
 # What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
 _BACKUP_SCRATCH: Final = "run/snapshots"  # whoever makes a backup holds its lock
 _TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
-_KEPT_COPIES: Final = ("store.old", "backups/*.tar", "backups/.*.tar.part")
+_KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backups/.*.tar.part")
 
 
 @contextmanager

@@ -23,7 +23,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from knarr.apiserver import hosts
+from knarr.apiserver import hosts, membership
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
@@ -66,7 +66,7 @@ def join(server: ApiServer, request: Request) -> Response:
         keys = ", ".join(server.security_fingerprints) or "none"
         raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     refuse_unreachable(address)
-    told: Object = {"settings": dict(server.settings), "masters": masters(server)}
+    told: Object = {"settings": dict(server.settings), "masters": masters(server), "group": server.group}
     if member is None:
         public_keys = requested_keys(server, name, address, asked)
         claim(server, name, address, may_replace=False)
@@ -75,12 +75,16 @@ def join(server: ApiServer, request: Request) -> Response:
         told["authorities"] = (pki_dir(server) / "ca.crt").read_text()
         return answer(request, told)
     refuse_taken(server, name, address)
-    claim(server, name, address, may_replace=True)  # with the CA's key, a master can be any node anyway
+    replaced = membership.replaced_by(server, name) if asked.get("replaces") else None
+    # with the CA's key, a master can be any node anyway
+    claim(server, name, address, may_replace=True, may_move=replaced is not None)
     if server.shares:
         told["keys"] = admit_master(server, name, asked)
         told["store"] = server.shares
         return answer(request, told | keys_for_new_master(server))
     try:
+        if replaced is not None:
+            server.store.remove_member(replaced["id"])
         told["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
     except ValueError as cause:
         raise Conflict(str(cause)) from None
@@ -277,10 +281,11 @@ def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     ]
 
 
-def claim(server: ApiServer, name: str, address: str, may_replace: bool) -> None:
+def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
     may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
+    may_move: whether it may have another address, because the holder of the name is known to be down.
     """
     now = datetime.datetime.now(datetime.UTC)
     wanted: Object = {
@@ -297,7 +302,7 @@ def claim(server: ApiServer, name: str, address: str, may_replace: bool) -> None
         node = node_of(server, name)
         # a Node that never joined is a master's
         holder = found["metadata"].get("annotations", {}).get(ADDRESS) or next(iter(internal_addresses(node or {})), "")
-        if holder != address and renewed(found):
+        if holder != address and renewed(found) and not may_move:
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
         if node is not None and renewed(found) and not may_replace:
             # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
@@ -334,10 +339,8 @@ def internal_addresses(node: Object) -> list[str]:
 
 
 def masters(server: ApiServer) -> list[str]:
-    """The API address of each master: its port is one below that for replication."""
-    found = [str(each["address"]).rpartition(":") for each in server.store.members()[1]]
-    listed = [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
-    return listed or [f"{server.address}:{server.port}"]
+    """The API address of each master."""
+    return membership.api_addresses(server.store.members()[1]) or [f"{server.address}:{server.port}"]
 
 
 ROUTES = [Route("POST", JOIN, join), Route("POST", CERTIFICATES, renew), Route("POST", LEAVE, leave)]

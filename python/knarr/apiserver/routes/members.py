@@ -11,7 +11,7 @@ import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from knarr.apiserver import hosts
+from knarr.apiserver import hosts, membership
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.join import is_own
 from knarr.errors import StatusError
@@ -30,19 +30,39 @@ def listed(server: ApiServer, request: Request) -> Response:
     stats = server.store.stats()
     figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": sum(size_of(stats))}
     found = {"cluster": cluster, "members": members, "standing": server.store.standing(), "etcd": server.store.etcd()}
-    return answer(request, found | figures)
+    return answer(request, found | figures | {"group": server.group})
+
+
+def hear_of_group(server: ApiServer, request: Request) -> Response:
+    """POST /knarr/v1/group: a master of a later group tells this one to stop."""
+    if "system:masters" not in request.user.groups or server.hear_of_group is None:
+        raise StatusError.forbidden("", "", "", "only a master can announce its group")
+    server.hear_of_group(request.object("knarr.dev/v1", "Group").get("group"))
+    return answer(request, {})
 
 
 def size_of(stats: Object) -> list[int]:
     return [each["live_bytes"] for each in stats.values() if isinstance(each, dict)]
 
 
-def remove(server: ApiServer, request: Request) -> Response:
-    """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
-    name = request.params["name"]
+def check_removal(server: ApiServer, request: Request) -> Response:
+    """GET /knarr/v1/members/{name}/removal: fails if the member cannot be removed now."""
+    return answer(request, removable(server, request.params["name"]))
+
+
+def removable(server: ApiServer, name: str) -> Object:
+    """The member with this name. Raises StatusError."""
     found = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if found is None:
         raise StatusError.not_found("", "members", name)
+    membership.require_majority_without(server, found)
+    return found
+
+
+def remove(server: ApiServer, request: Request) -> Response:
+    """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
+    name = request.params["name"]
+    found = removable(server, name)
     revokes = "leaving" not in request.query and not server.shares
     has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
     if revokes and has_others and is_own(server, found):  # afterwards this server cannot write
@@ -94,5 +114,7 @@ def save(server: ApiServer, request: Request) -> Response:
 ROUTES = [
     Route("GET", MEMBERS, listed),
     Route("DELETE", f"{MEMBERS}/{{name}}", remove),
+    Route("GET", f"{MEMBERS}/{{name}}/removal", check_removal),
+    Route("POST", "/knarr/v1/group", hear_of_group),
     Route("POST", SNAPSHOTS, save),
 ]

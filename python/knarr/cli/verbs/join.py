@@ -21,6 +21,8 @@ def command(data_dir: str | None, **given: Any) -> None:
 
     `knarr token create --print-join-command` on a master prints the whole command. Returns once the node is Ready, and
     keeps running in the background. `knarr up` starts a stopped node again.
+
+    On a host that was removed, or whose store or certificates are lost or damaged, it replaces these. Volumes stay.
     """
     from knarr.cluster.join import join
 

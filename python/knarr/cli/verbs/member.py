@@ -1,4 +1,4 @@
-"""knarr member: lists and removes masters."""
+"""knarr member: lists and removes masters, and records their new addresses."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ import json
 import click
 
 from knarr.cli import options
-from knarr.cluster import group
+from knarr.cluster import group, lifecycle
 from knarr.cluster.config import load
+from knarr.cluster.config_checks import parsed_address
 
 
 @click.group()
 def command() -> None:
-    """List the masters, or remove a lost one."""
+    """List the masters, remove a lost one, or give them new addresses."""
 
 
 @command.command("list")
@@ -32,6 +33,22 @@ def list_(data_dir: str | None, output: str | None) -> None:
         lag = "-" if each["lag"] is None else each["lag"]
         heard = "yes" if each["heard"] else "no" if group.would_hear(found["standing"], each) else "-"
         click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
+
+
+@command.command()
+@options.data_dir
+@click.argument("moves", metavar="NAME=ADDRESS...", nargs=-1, required=True)
+def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
+    """Tell this host the new addresses of masters, and restart its servers. Pods keep running.
+
+    Run it on every host if most masters have moved at once. Otherwise the hosts find each other by themselves.
+    """
+    moved = {}
+    for name, equals, address in (each.partition("=") for each in moves):
+        if not equals or name in moved:
+            raise click.UsageError(f"Name each master once, as NAME=ADDRESS: {name!r}.")
+        moved[name] = str(parsed_address(name, address))
+    group.move(load(data_dir), moved, lifecycle.say_on_stderr)
 
 
 @command.command()

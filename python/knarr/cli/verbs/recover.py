@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import group, lifecycle
-from knarr.cluster.config import load
+from knarr.cluster import lifecycle, recovery, startup
+from knarr.cluster.config import load, settle
 
 
 @click.command()
@@ -14,10 +14,12 @@ from knarr.cluster.config import load
 @click.option(
     "--force-new-cluster", is_flag=True, required=True, help="Make this host the only master of a new cluster."
 )
-def command(data_dir: str | None, force_new_cluster: bool) -> None:
+@click.option("--node-ip", metavar="ADDRESS", help="This host's address, if it has a new one.")
+def command(data_dir: str | None, force_new_cluster: bool, node_ip: str | None) -> None:
     """Start a new cluster with only this master, after a majority of the masters is lost for good.
 
-    Data that had not reached this master is lost. The other masters must not come back with their old data: run `knarr
-    reset` on them, then join them again.
+    It first asks the other masters, and refuses if the cluster can work without this. Writes that had not reached this
+    master are lost. The other masters stop when they meet the new cluster; `knarr join --master` brings them back.
     """
-    group.recover(load(data_dir), lifecycle.say_on_stderr)
+    config, say = settle(load(data_dir).data_dir, {"node_ip": node_ip}), lifecycle.say_on_stderr
+    recovery.recover(startup.with_current_address(config, say), say)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import signal
 from collections.abc import Sequence
 from contextlib import nullcontext
 from dataclasses import replace
@@ -83,12 +85,19 @@ def for_cluster(config: Config) -> None:
     async def follow_masters(_companion: Companion) -> None:
         await masters.follow(config, heard)
 
+    async def follow_group(_companion: Companion) -> None:
+        await masters.follow_group(config, forwarder)
+        # The new group may lack this Node, and its revisions may be lower than those that the agent has seen.
+        log.warning("the cluster was recovered or restored: restarting the agent")
+        signal.raise_signal(signal.SIGTERM)
+        await asyncio.Event().wait()
+
     async def follow_keys(companion: Companion) -> None:
         await node_key_follower.follow_on_node(config, companion)
 
     # hollow pods have no network
     with node_netns.claimed(config) if config.real else nullcontext():
-        start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_keys))
+        start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
 
 
 def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Sequence[CompanionTask] = ()) -> None:

@@ -15,17 +15,21 @@ from knarr.cluster import (
     admission,
     audit,
     authentication,
+    group_record,
     key_followers,
     log_config,
     master_node,
+    masters,
     notify,
     raft_ca,
     rotation_state,
     security,
+    store_guard,
     stores,
 )
 from knarr.cluster.backup_timer import BackupTimer
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.group_watch import GroupWatch
 from knarr.cluster.metrics import master_metrics
 from knarr.cluster.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
@@ -51,6 +55,7 @@ def run(config: Config) -> None:
             f"a server already runs on {paths.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
     stores.refuse(config)
+    store_guard.check(config)
     prepare(config)
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
@@ -76,11 +81,13 @@ def run(config: Config) -> None:
         encrypt_new=not config.join,
         login=authentication.for_server(config, security.contents(config)),
         admission=admission.for_server(config, security.contents(config)),
+        checkpoint=store_guard.checkpoint(config),
     )
     try:
         server = ApiServer.open(options)
     except OpenError as error:
-        raise Refusal(str(error), error.hint) from None
+        is_unusable = getattr(error.__cause__, "unusable", False)
+        raise Refusal(str(error), store_guard.cure(config) if is_unusable else error.hint) from None
     server.host_metrics = lambda: master_metrics(config)
     if server.encryption is not None:
         server.encryption.shared_keys_may_differ = lambda: rotation_state.is_switching(paths.pki)
@@ -88,7 +95,9 @@ def run(config: Config) -> None:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerFollower(config, server, options)
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
+    watch = GroupWatch(config, server, stop)
     try:
+        watch.start()
         keys.catch_up()
         server.start(options)
         keys.start(stop)
@@ -105,6 +114,7 @@ def run(config: Config) -> None:
             master_node.reconcile(server.local, config)
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now
+        watch.raise_if_refused()
         keys.raise_if_missed()
     except OpenError as error:
         raise Refusal(str(error), error.hint) from None
@@ -113,6 +123,7 @@ def run(config: Config) -> None:
         backups.stop()
         keys.join()
         server.stop()
+        watch.finish()
 
 
 def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:
@@ -144,12 +155,15 @@ def member(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
     invitation = paths.invitation.read_bytes() if paths.invitation.exists() else None
+    record = group_record.read(config)
+    others = record.others(config.node_name) if record else {}
     return {
         "name": config.node_name,
         "address": config.member_address,
         "tls": raft_ca.files(config),
         "legacy_tls": raft_ca.legacy_files(config),
         "invitation": invitation,
+        "addresses": {name: masters.member_address(address) for name, address in others.items()},
     }
 
 

@@ -1,0 +1,58 @@
+"""Whether a change of the masters is safe. Each is asked directly, because only the leader hears from all of them, and
+it notices a failure only after seconds."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from knarr import _core
+from knarr.apiserver.http import Object
+from knarr.errors import Conflict
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+ASK_SECONDS_MAX = 3.0
+
+
+def api_addresses(members: Iterable[Object]) -> list[str]:
+    """A member's API port is one below that for replication."""
+    found = [str(each["address"]).rpartition(":") for each in members]
+    return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
+
+
+def working(server: ApiServer, members: list[Object]) -> list[Object]:
+    """Those that are ready, in this server's group."""
+    own = server.store.standing()["member"]
+    others = [each for each in members if each["id"] != own]
+    ca = Path(server.pki_dir or "", "ca.crt").read_bytes() if others else b""
+    answers = _core.ask_masters(ca, api_addresses(others), ASK_SECONDS_MAX) if others else []
+    cluster, ready = server.store.members()[0], {own}
+    for member, answer in zip(others, answers, strict=True):
+        if answer and answer[0] and (answer[1] is None or (answer[1][0][0], answer[1][1]) == (cluster, member["id"])):
+            ready.add(member["id"])
+    return [each for each in members if each["id"] in ready]
+
+
+def require_majority_without(server: ApiServer, member: Object) -> None:
+    """Raises Conflict if the remaining masters would have no majority."""
+    rest = [each for each in server.store.members()[1] if each["voter"] and each["id"] != member["id"]]
+    if server.shares or not member["voter"] or not rest:
+        return
+    up = working(server, rest)
+    if 2 * len(up) <= len(rest):
+        down = ", ".join(each["name"] for each in rest if each not in up)
+        raise Conflict(f"without {member['name']} the masters would have no majority: first start or remove {down}")
+
+
+def replaced_by(server: ApiServer, name: str) -> Object | None:
+    """The member whose place a host with this name can take; None if there is none. Raises Conflict if it works."""
+    member = next((each for each in server.store.members()[1] if each["name"] == name), None)
+    if member is None or server.shares:
+        return None
+    if working(server, [member]):
+        raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")
+    require_majority_without(server, member)
+    return member

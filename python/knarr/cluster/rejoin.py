@@ -1,0 +1,204 @@
+"""`knarr join` on a host that has joined before: starts it, and first replaces its store or certificates if they are
+lost, damaged or no longer accepted. Its volumes, images, logs and backups stay."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
+from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.cluster import group_record, lifecycle, masters, peers, replaced, rotation_state, startup, store_guard
+from knarr.cluster.config import Config, settle, with_defaults
+from knarr.cluster.config_checks import checked
+from knarr.cluster.credentials import certificate_problem
+from knarr.cluster.group import MEMBERS, original_address
+from knarr.cluster.group_record import Record
+from knarr.cluster.health import call_at, send
+from knarr.cluster.join_request import (
+    RESPONSE_SECONDS_MAX,
+    Cluster,
+    ask_master,
+    ask_node,
+    authority_with,
+    cluster_settings,
+    inherit_security,
+    save,
+    trusted,
+)
+from knarr.cluster.key_file import check_key_file
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.security import with_files_read
+from knarr.cluster.settings import SECURITY
+from knarr.cluster.supervisor import role_of
+
+Say = Callable[[str], None]
+FOR_MASTERS = (
+    *("kubeconfig", "tls_san", "control_plane_only", "scheduler_config", "encryption_provider_config"),
+    *(each.field for each in SECURITY),
+    *(each.name for each in dataclasses.fields(Config) if each.name.startswith(("store", "snapshot_", "audit_"))),
+)
+
+
+def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any], say: Say) -> None:
+    """Raises Refusal if the host belongs to another cluster, or works in another role or under another name."""
+    try:
+        authority = trusted(cluster.url, cluster.ca_hash)
+    except Refusal:
+        if not has_authority(known, cluster.ca_hash) or local_reason(known):
+            raise
+        authority = ""  # a provisioning script repeats its command, and that master may be gone
+    if authority:
+        require_same_cluster(known, cluster)
+        if reason := reason_to_replace(known, cluster, authority, given):
+            replace(known, cluster, authority, master, given, reason, say)
+            return
+    if known.master != master:
+        hint = "add --master" if known.master else "leave out --master. To change its role, first run `knarr leave`"
+        raise Refusal(f"this host has already joined as a {known.role}", hint)
+    if not master:
+        masters.introduce(known, cluster.address, follow_group(known, cluster, authority, say))
+    try:
+        lifecycle.up_detached(startup.configure(startup.Requested(known.data_dir, dict(given), {}), say), say)
+    except Refusal:
+        # The other masters find a rollback only when this one runs.
+        if not (authority and master and (reason := store_reason(known))):
+            raise
+        replace(known, cluster, authority, master, given, reason, say)
+
+
+def has_authority(config: Config, ca_hash: str) -> bool:
+    try:
+        return bool(authority_with((config.paths.pki / "ca.crt").read_text(), ca_hash))
+    except (OSError, ValueError):
+        return False
+
+
+def require_same_cluster(known: Config, cluster: Cluster) -> None:
+    """A host that has lost its CA's certificate has to believe the command. Raises Refusal."""
+    from knarr.cluster.authorities import read_certificate
+
+    path = known.paths.pki / "ca.crt"
+    try:
+        read_certificate(path)
+    except (OSError, Refusal):
+        return
+    if has_authority(known, cluster.ca_hash):
+        return
+    try:  # the server's chain leads back to every CA that its cluster had lately
+        send(
+            Connection((cluster.url,), path.read_bytes()),
+            lambda http: http.request("GET", "/ca.crt"),
+            RESPONSE_SECONDS_MAX,
+        )
+    except ConfigError:
+        return
+    except ConnectionFailed:
+        hint = "check that this is the right host and command, or name another directory with --data-dir"
+        if rotation_state.own(known.paths.pki) is not None:
+            hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Or {hint}"
+        raise Refusal(f"{known.data_dir} belongs to another cluster", hint) from None
+
+
+def local_reason(known: Config) -> str:
+    """Why this host cannot start, by its own files; "" if it can."""
+    try:
+        check_key_file(known)
+    except Refusal as refusal:
+        return refusal.message
+    problem = store_guard.local_problem(known) or certificate_problem(known)
+    return problem.message if problem else ""
+
+
+def store_reason(known: Config) -> str:
+    problem = None if role_of(known, "server") else store_guard.stored_problem(known)
+    return problem.message if problem else ""
+
+
+def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Mapping[str, Any]) -> str:
+    """Why this host needs a new store or new certificates; "" if it does not. Raises Refusal."""
+    record = group_record.read(known)
+    theirs = next((each.group for each in peers.ask(known, [cluster.address], authority.encode())), None)
+    if known.master and record and theirs and record.group.succeeds(theirs) and not record.removed:
+        message = f"the master at {cluster.address} belongs to {theirs}, which this host's has succeeded"
+        raise Refusal(message, "that master has to join this one, not the other way round; see docs/recovery.md")
+    if reason := local_reason(known):
+        return reason
+    try:
+        listed = call_at(known, cluster.address, "GET", MEMBERS if known.master else "/version")
+    except Unauthorized:
+        return "the cluster rejects its certificate"
+    except (ApiError, Refusal):
+        listed = {}
+    if given.get("node_name") not in (None, known.node_name) and (address := original_address(known)):
+        return f"it is a copy of {known.node_name} at {address}"
+    if not known.master:
+        return ""
+    if record and theirs and theirs.id != record.group.id:
+        return f"the cluster continues as {theirs}"
+    if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
+        return store_guard.REMOVED
+    return store_reason(known)
+
+
+def follow_group(known: Config, cluster: Cluster, authority: str, say: Say) -> bool:
+    """Let a node use the named master although its group does not succeed the recorded one. That happens after a
+    restore under a wrong clock, or by an earlier release. Returns whether the record has changed. Raises Refusal."""
+    record = group_record.read(known)
+    named = peers.ask(known, [cluster.address], authority.encode()) if authority else []
+    if record is None or not named or record.group.admits(named[0].group):
+        return False
+    for peer in peers.ask(known, masters.known(known)):
+        if record.group.admits(peer.group):
+            message = f"the master at {cluster.address} is not part of this node's {record.group}"
+            raise Refusal(message, f"use the command that the master at {peer.address} prints")
+    say(f"warning: leaving {record.group}, of which no master responds, for an earlier or unrelated one")
+    if named[0].group is None:
+        known.paths.group.unlink()
+    else:
+        group_record.write(known, Record(named[0].group))
+    return True
+
+
+def replace(
+    known: Config, cluster: Cluster, authority: str, master: bool, given: Mapping[str, Any], reason: str, say: Say
+) -> None:
+    """Join anew, then start. Nothing is replaced before the cluster has accepted this host. Raises Refusal."""
+    say(f"joining anew, because {reason}")
+    config = startup.with_current_address(new_settings(known, cluster, master, given), say)
+    lifecycle.end_servers(known, say)  # the cluster does not replace a host that is alive
+    if master:
+        security = cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
+        config = with_files_read(settle_from(config, inherit_security(config, security)), say)
+        files = ask_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
+    else:
+        files = ask_node(config, cluster.url, authority, cluster.token, given, say)
+    config = settle_from(config, files.settings)
+    if aside := replaced.set_aside(config):
+        say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
+    known.paths.masters.unlink(missing_ok=True)
+    save(config, files)
+    say(f"joined {cluster.url} again as {config.node_name}")
+    lifecycle.up_detached(config, say)
+
+
+def new_settings(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any]) -> Config:
+    """This host's settings in its new role. Raises Refusal."""
+    config = settle(known.data_dir, given)
+    lost = [each.field for each in SECURITY if each.key.endswith(("-config", "-file")) and is_lost(config, each.field)]
+    config = with_defaults(config, lost if master else FOR_MASTERS)  # a master inherits the lost files again
+    config = dataclasses.replace(config, role="master" if master else "node", join=cluster.address)
+    lifecycle.refuse_abandoning_pods(config)
+    return checked(config)
+
+
+def is_lost(config: Config, field: str) -> bool:
+    path = getattr(config, field)
+    return bool(path) and path.startswith(str(config.paths.pki)) and not os.path.exists(path)
+
+
+def settle_from(config: Config, values: Mapping[str, Any]) -> Config:
+    changes: dict[str, Any] = {name: tuple(each) if isinstance(each, list) else each for name, each in values.items()}
+    return checked(dataclasses.replace(config, **changes))

@@ -1,0 +1,111 @@
+"""Keeps a master from serving a store that is lost, rolled back, or no longer part of the cluster."""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import suppress
+
+from knarr.cluster import group_record, masters, peers
+from knarr.cluster.config import Config
+from knarr.cluster.group_record import Record
+from knarr.cluster.refusal import Refusal
+
+JOIN = "the `knarr join` command that `knarr token create --master --print-join-command` prints on a working master"
+REPLACE = f"replace this master's store: run here {JOIN}. Volumes stay; see docs/recovery.md"
+REMOVED = "this master was removed from the cluster"
+
+
+def cure(config: Config) -> str:
+    """What to do about a store that cannot be used."""
+    if peers.fellow_masters(config):
+        return f"{REPLACE}, also if no master works"
+    hint = "put the store back, or run `knarr snapshot restore FILE` with the newest backup"
+    if has_data(config):
+        hint += "; without one, `knarr recover --force-new-cluster` goes on with what is left"
+    return f"{hint}. Volumes stay; see docs/recovery.md"
+
+
+def has_data(config: Config) -> bool:
+    """Whether the store's directory has a log or a snapshot."""
+    return any(path.suffix in (".seg", ".snap") for path in config.paths.store.glob("*"))
+
+
+def has_log(config: Config) -> bool:
+    return any(config.paths.store.glob("log-*.seg"))
+
+
+def local_problem(config: Config) -> Refusal | None:
+    """Why this master must not start, by its own files. The store itself finds damage when it is opened."""
+    if not config.master:
+        return None
+    record, paths = group_record.read(config), config.paths
+    if record is not None and record.superseded_by is not None:
+        return superseded(record)
+    if record is not None and record.removed:
+        return Refusal(REMOVED, f"to make it a master again, run here {JOIN}. Volumes stay; see docs/recovery.md")
+    if config.store:
+        return None
+    if record is None:  # a directory of an earlier release, or one that has lost its record too
+        has_served = paths.agent.exists() or (paths.masters.exists() and not paths.invitation.exists())
+        is_lost = has_served and not has_log(config)
+    else:
+        is_lost = record.member != 0 and not has_data(config)
+    if is_lost:
+        what = "its files log-*.seg are" if paths.store.exists() else "it is"
+        return Refusal(f"this master has lost its data in {paths.store}: {what} missing", cure(config))
+    return None
+
+
+def superseded(record: Record) -> Refusal:
+    message = f"the cluster was recovered or restored without this master, and continues as {record.latest}"
+    return Refusal(message, REPLACE)
+
+
+def check(config: Config) -> None:
+    """Before a start: check this master's files, then ask the others. Raises Refusal."""
+    if problem := local_problem(config):
+        raise problem
+    record = group_record.read(config) if config.master else None
+    if record is None:
+        return
+    moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
+    found = peers.ask(config, [*peers.fellow_masters(config), *moved_from])
+    if later := peers.latest_after(record, found):
+        record = dataclasses.replace(record, superseded_by=later.group)
+        with suppress(OSError):  # on a full disk, the next start asks again
+            group_record.write(config, record)
+        raise superseded(record)
+    for peer in found:
+        if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
+            raise copy_of(config.node_name, peer.address.rpartition(":")[0])
+
+
+def copy_of(name: str, address: str) -> Refusal:
+    from knarr.agent.node.duplicate import copy_error
+
+    error = copy_error(name, address)
+    return Refusal(error.message, error.hint)
+
+
+def checkpoint(config: Config) -> tuple[int, int, int] | None:
+    """What the embedded store must hold, in the form of `_core.Store.open`."""
+    record = group_record.read(config)
+    if record is None or not record.member or config.store:
+        return None
+    return int(record.group.id, 16), record.member, record.applied
+
+
+def stored_problem(config: Config) -> Refusal | None:
+    """Open the store of a stopped master, and return why its data cannot be used."""
+    from knarr import _core
+
+    if problem := local_problem(config):
+        return problem
+    if config.store or not has_data(config):
+        return None
+    try:
+        _core.Store.open(config.paths.store, checkpoint=checkpoint(config)).close()
+    except OSError as cause:
+        if getattr(cause, "unusable", False):
+            return Refusal(str(cause), cure(config))
+    return None
