@@ -17,6 +17,8 @@ from pathlib import Path
 import pytest
 from clusters import KNARR, ROOT, Cluster, Done, eventually, free_port, run
 
+from .test_masters import voters
+
 NET = f"127.{100 + os.getpid() % 100}.40"
 PAGE = (ROOT / "docs" / "recovery.md").read_text()
 SECTIONS = {
@@ -98,10 +100,7 @@ def cluster_of(folder: Path, first_address: int, *names: str) -> Iterator[list[H
 
 def assert_healthy(hosts: list[Host]) -> None:
     masters = [each for each in hosts if each.node.startswith("m")]
-    voters = lambda: {
-        each["name"] for each in json.loads(masters[0].do("member", "list", "-o", "json")) if each["voter"]
-    }
-    eventually(lambda: voters() == {each.node for each in masters})
+    eventually(lambda: voters(masters[0]) == {each.node for each in masters})
     for host in hosts:
         eventually(lambda host=host: host.do("status") and host.group == masters[0].group)
         assert host.rows.read_text() == host.node
@@ -125,7 +124,8 @@ def test_the_commands_of_every_section_are_run_here() -> None:
 
 class TestThreeMasters:
     @pytest.fixture(scope="class")
-    def hosts(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Host]]:
+    @classmethod
+    def hosts(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Host]]:
         with cluster_of(tmp_path_factory.mktemp("three"), 10, "m1", "m2", "m3", "n4") as made:
             yield made
 
@@ -158,8 +158,8 @@ class TestThreeMasters:
         m3.write("later")
         m3.do("down")
         put_back(tmp_path / "earlier", m3.data_dir)
-        for _ in range(2):
-            assert re.search("rolled back.*\nhint: .*knarr join", m3.refuses("up", "--detach"))
+        assert re.search("rolled back.*\nhint: .*knarr join", m3.refuses("up", "--detach"))
+        assert "rolled back" in m3.refuses("status")
         m3.join_again(m1)
         assert_healthy(hosts)
         assert m3.has("later")
@@ -231,7 +231,8 @@ class TestThreeMasters:
 
 class TestOneMaster:
     @pytest.fixture(scope="class")
-    def hosts(self, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Host]]:
+    @classmethod
+    def hosts(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Host]]:
         with cluster_of(tmp_path_factory.mktemp("one"), 50, "m1", "n2") as made:
             yield made
 

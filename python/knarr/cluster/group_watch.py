@@ -40,6 +40,7 @@ class GroupWatch:
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: Record | None = None
         self._store_inode = self._lock_inode()
+        (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
         self._announce()
         self._record_progress()
         server.hear_of_group = self._hear_of
@@ -96,7 +97,7 @@ class GroupWatch:
             standing = self._server.store.standing()
             if standing["removed"]:
                 self._update(removed=True)
-                self._refuse(store_guard.local_problem(self._config) or Refusal(store_guard.REMOVED))
+                self._refuse(store_guard.removed())
             elif lost := standing.get("lostEntry"):
                 self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
                 message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
@@ -119,24 +120,23 @@ class GroupWatch:
         if config.store or (store_guard.has_log(config) and not is_replaced) or not config.paths.group.exists():
             return
         self._server.gateway.set_ready("group", False)
-        message, hint = f"files in {config.paths.store} were deleted or replaced while in use", None
-        if not peers.fellow_masters(config) and self._rescue():
-            hint = "the data was saved from memory: run `knarr recover --force-new-cluster` to go on with it"
-        self._refuse(Refusal(message, hint or store_guard.cure(config)))
+        if not peers.fellow_masters(config):
+            self._rescue()
+        message = f"files in {config.paths.store} were deleted or replaced while in use"
+        self._refuse(Refusal(message, store_guard.cure(config)))
 
-    def _rescue(self) -> bool:
+    def _rescue(self) -> None:
         """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
         copy = self._config.paths.run / "rescued"
         try:
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
             self._server.gateway.stop()
             self._server.store.save(copy)
+            (self._config.paths.store / store_guard.RESCUED).touch()
         except OSError as error:
             log.error("the store could not be saved from memory", extra={"error": str(error)})
-            return False
         finally:
             copy.unlink(missing_ok=True)
-        return True
 
     def _ask_masters(self) -> None:
         while not self._stop.wait(ASK_SECONDS):

@@ -13,7 +13,6 @@ from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
 from knarr.cluster import health, masters
 from knarr.cluster.config import Config
-from knarr.cluster.group import api_address
 from knarr.cluster.refusal import Refusal
 
 PATH: Final = "/knarr/v1/masters"
@@ -27,7 +26,7 @@ def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, 
     listed = json.loads(health.get(config, PATH) or b"{}").get("masters")
     if listed is None:
         several = members if len(members) > 1 else ()
-        listed = [{"name": each["name"], "address": api_address(each["address"])} for each in several]
+        listed = [{"name": each["name"], "address": masters.api_address(each["address"])} for each in several]
 
     def asked(master: dict[str, str]) -> dict[str, str]:
         is_own = config.master and master["name"] == config.node_name

@@ -8,7 +8,7 @@ from functools import partial
 
 from knarr.cluster.config import Config
 from knarr.cluster.cures import JOIN_AGAIN, JOIN_AS_MASTER
-from knarr.cluster.failures import last_words
+from knarr.cluster.failures import last_words, saved_refusals
 from knarr.cluster.health import REJECTED, node_conditions, why_not_ready, why_unavailable
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervisor import containerd_of, read_state, role_of
@@ -36,7 +36,9 @@ def await_ready(
 
     def wait(what: str, pending: Callable[[], str]) -> None:
         def cause() -> str:
-            announced()
+            if announced():  # from then on, the supervisor retries a role that refuses to start
+                for refusal in saved_refusals(config).values():
+                    raise refusal
             return pending()
 
         wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)

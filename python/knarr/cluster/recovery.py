@@ -7,6 +7,7 @@ from collections.abc import Callable
 from knarr.client.errors import ApiError
 from knarr.cluster import group_record, lifecycle, masters, peers, store_guard
 from knarr.cluster.config import Config
+from knarr.cluster.failures import forget_refusal
 from knarr.cluster.group import MEMBERS
 from knarr.cluster.group_record import Record
 from knarr.cluster.health import call_at
@@ -33,7 +34,7 @@ def recover(config: Config, say: Say) -> None:
     if not store_guard.has_data(config):
         raise Refusal(f"{config.paths.store} has no data to recover", store_guard.cure(config))
     lifecycle.end_servers(config, say)
-    is_whole = store_guard.stored_problem(config) is None
+    is_whole = store_guard.is_rescued(config) or store_guard.stored_problem(config) is None
     group = group_record.successor(refound(config), record.latest if record else None, *(each.group for each in found))
     config.paths.invitation.unlink(missing_ok=True)
     begin_group(config, group, [*fellows, *(record.former if record else ())])
@@ -112,3 +113,4 @@ def begin_group(config: Config, group: group_record.Group, former: list[str]) ->
     group_record.write_label(config.paths.store, group)
     group_record.write(config, Record(group, member=1, masters={config.node_name: own}, former=others))
     config.paths.masters.unlink(missing_ok=True)
+    forget_refusal(config)

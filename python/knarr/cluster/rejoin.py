@@ -139,7 +139,7 @@ def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Ma
     if record and theirs and theirs.id != record.group.id:
         return f"the cluster continues as {theirs}"
     if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
-        return store_guard.REMOVED
+        return store_guard.removed().message
     return store_reason(known)
 
 

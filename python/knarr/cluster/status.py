@@ -23,6 +23,7 @@ from knarr.cluster import (
     rotation_state,
     security_status,
     startup,
+    store_guard,
 )
 from knarr.cluster.config import Config
 from knarr.cluster.pod_ranges import shortage
@@ -98,6 +99,8 @@ def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     yield _space_problem(config)
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
+    if not ready:
+        yield store_guard.local_problem(config)
     yield _saved_refusal(config, is_running)
     if is_running:
         yield credentials.renewable_problem(config)
@@ -160,7 +163,7 @@ def _api_problem(found: dict[str, Any]) -> Refusal | None:
             return Refusal(f"etcd at {each['address']}: {each['problem']}", "see the logs of that etcd")
     standing = found["cluster"].get("standing", {})
     if standing.get("removed"):
-        return Refusal("this master was removed from the cluster", f"to add it again, {cures.JOIN_AS_MASTER}")
+        return store_guard.removed()
     if found["members"] and standing["leader"] is None:
         hint = (
             "start the other masters; if their addresses have changed, see `knarr member move --help`."

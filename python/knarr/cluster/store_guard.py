@@ -5,24 +5,32 @@ from __future__ import annotations
 import dataclasses
 from contextlib import suppress
 
-from knarr.cluster import group_record, masters, peers
+from knarr.cluster import backup_state, group_record, masters, peers
 from knarr.cluster.config import Config
+from knarr.cluster.cures import JOIN_AS_MASTER
 from knarr.cluster.group_record import Record
 from knarr.cluster.refusal import Refusal
 
-JOIN = "the `knarr join` command that `knarr token create --master --print-join-command` prints on a working master"
-REPLACE = f"replace this master's store: run here {JOIN}. Volumes stay; see docs/recovery.md"
-REMOVED = "this master was removed from the cluster"
+REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
+RESCUED = "rescued"  # an empty file in the store's directory: its snapshot was written from memory, and lacks nothing
 
 
 def cure(config: Config) -> str:
     """What to do about a store that cannot be used."""
     if peers.fellow_masters(config):
-        return f"{REPLACE}, also if no master works"
-    hint = "put the store back, or run `knarr snapshot restore FILE` with the newest backup"
+        return f"{REPLACE}. If no master works, see docs/recovery.md"
+    if is_rescued(config):
+        return "the server has saved its data from memory: run `knarr recover --force-new-cluster` to go on with it"
+    newest = backup_state.newest(config)
+    hint = "put the store back, or run `knarr snapshot restore FILE`"
+    hint += f" with the newest backup, {newest}" if newest else " with a backup"
     if has_data(config):
         hint += "; without one, `knarr recover --force-new-cluster` goes on with what is left"
     return f"{hint}. Volumes stay; see docs/recovery.md"
+
+
+def is_rescued(config: Config) -> bool:
+    return (config.paths.store / RESCUED).exists() and has_data(config)
 
 
 def has_data(config: Config) -> bool:
@@ -42,7 +50,7 @@ def local_problem(config: Config) -> Refusal | None:
     if record is not None and record.superseded_by is not None:
         return superseded(record)
     if record is not None and record.removed:
-        return Refusal(REMOVED, f"to make it a master again, run here {JOIN}. Volumes stay; see docs/recovery.md")
+        return removed()
     if config.store:
         return None
     if record is None:  # a directory of an earlier release, or one that has lost its record too
@@ -54,6 +62,10 @@ def local_problem(config: Config) -> Refusal | None:
         what = "its files log-*.seg are" if paths.store.exists() else "it is"
         return Refusal(f"this master has lost its data in {paths.store}: {what} missing", cure(config))
     return None
+
+
+def removed() -> Refusal:
+    return Refusal("this master was removed from the cluster", f"to add it again, {JOIN_AS_MASTER}")
 
 
 def superseded(record: Record) -> Refusal:

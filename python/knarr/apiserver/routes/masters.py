@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
 from knarr.errors import StatusError
 
@@ -20,9 +21,8 @@ def listed(server: ApiServer, request: Request) -> Response:
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
     found = _with_nodes(server) if server.shares else {}  # etcd lists only the masters that run
     for member in server.store.members()[1]:
-        host, _, port = member["address"].rpartition(":")
-        if port.isdigit():
-            found[member["name"]] = f"{host}:{int(port) - 1}"
+        for address in api_addresses([member]):
+            found[member["name"]] = address
     return answer(request, {"masters": [{"name": name, "address": found[name]} for name in sorted(found)]})
 
 

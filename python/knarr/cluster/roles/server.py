@@ -24,6 +24,7 @@ from knarr.cluster import (
     raft_ca,
     rotation_state,
     security,
+    service_range,
     store_guard,
     stores,
 )
@@ -99,6 +100,7 @@ def run(config: Config) -> None:
     try:
         watch.start()
         keys.catch_up()
+        is_range_confirmed = service_range.confirm(server.local, config)
         server.start(options)
         keys.start(stop)
         is_migrated = finish_migration(server, config)
@@ -111,6 +113,7 @@ def run(config: Config) -> None:
             label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
             is_migrated = is_migrated or finish_migration(server, config)  # again, it would recreate deleted data
+            is_range_confirmed = is_range_confirmed or service_range.confirm(server.local, config)
             master_node.reconcile(server.local, config)
             if (now := written(config)) != shown and reloaded(server, options):
                 shown = now

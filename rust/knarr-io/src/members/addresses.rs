@@ -10,8 +10,9 @@ use knarr_raft::{Change, Member, Membership};
 
 struct Moved {
     address: String,
-    /// The member itself has announced it. An address that the owner gave may be mistyped, and is never committed.
-    confirmed: bool,
+    /// None: the member itself has announced it. Otherwise the owner gave it in place of this one. It may be mistyped,
+    /// so it is never committed, and holds only until the membership has another.
+    replaces: Option<String>,
 }
 
 /// The members whose address differs from that in the membership.
@@ -23,7 +24,7 @@ impl Addresses {
     pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
         let moved = |member: &Member| {
             let address = given.get(&member.name).filter(|address| **address != member.address)?.clone();
-            Some((member.id, Moved { address, confirmed: false }))
+            Some((member.id, Moved { address, replaces: Some(member.address.clone()) }))
         };
         Self(membership.members.iter().filter_map(moved).collect())
     }
@@ -35,20 +36,22 @@ impl Addresses {
 
     /// A member says that it listens at `address`.
     pub fn announce(&mut self, id: MemberId, address: &str) {
-        self.0.insert(id, Moved { address: address.to_owned(), confirmed: true });
+        self.0.insert(id, Moved { address: address.to_owned(), replaces: None });
     }
 
     /// Forgets what the membership has caught up with.
     pub fn prune(&mut self, membership: &Membership) {
         self.0.retain(|id, moved| match membership.get(*id) {
-            Some(member) => member.address != moved.address,
+            Some(member) => {
+                member.address != moved.address && moved.replaces.as_ref().is_none_or(|old| *old == member.address)
+            }
             None => !membership.removed(*id),
         });
     }
 
     /// The next change that brings the membership up to date. A learner is described once it votes.
     pub fn next_change(&self, membership: &Membership) -> Option<Change> {
-        self.0.iter().filter(|(_, moved)| moved.confirmed).find_map(|(id, moved)| {
+        self.0.iter().filter(|(_, moved)| moved.replaces.is_none()).find_map(|(id, moved)| {
             let member = membership.get(*id).filter(|member| member.voter && member.address != moved.address)?;
             Some(Change::Describe(Member { address: moved.address.clone(), ..member.clone() }))
         })
