@@ -93,6 +93,10 @@ def test_a_second_master_joins_and_takes_over(server: Etcd, tmp_path: Path) -> N
             eventually(lambda: [each["leads"] for each in first.status()["members"]] == [False, True])
             assert second.down().code == 0
             create_and_await_pods(first, "third")
+            status = (KNARR, "status", "--data-dir", first.data_dir)
+            eventually(lambda: "master node-2 is down" in run(*status).err)
+            assert run(KNARR, "host", "remove", "node-2", "--data-dir", first.data_dir).code == 0
+            eventually(lambda: run(*status).code == 0)
         finally:
             assert second.down("--purge").code == 0
 

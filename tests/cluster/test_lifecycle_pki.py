@@ -180,11 +180,9 @@ def test_certificates_that_begin_later_are_seen(config: Config, monkeypatch: pyt
     prepare(config)
     assert not begins_later("apiserver")
 
-    for name in ("ca.crt", "ca.key"):
-        (config.paths.pki / name).unlink()
-    with monkeypatch.context() as patched:
-        patched.setattr(pki, "CLOCK_SKEW", ahead)
-        pki.ensure_authority(config.paths.pki)
+    begins = datetime.datetime.now(datetime.UTC) - ahead
+    authority = pki.self_signed("kubernetes", pki.read_key(config.paths.pki / "ca.key"), begins, begins - ahead)
+    leaf(config, "ca").write_text(certificates.pem_of(authority))
     with pytest.raises(Refusal, match=r"is not valid before .*, but this machine's clock says") as raised:
         prepare(config)
     assert "set the clock" in raised.value.hint
