@@ -16,7 +16,7 @@ class Violation(Exception):
 
 
 class Group(NamedTuple):
-    """A group of masters. Later groups compare greater."""
+    """A group of masters. A later one has a greater `founded`."""
 
     founded: int
     recoveries: int
@@ -58,8 +58,9 @@ class Groups:
         """No host goes back to an earlier group. recorded: None if an accident took the record."""
         if recorded is None:
             return
-        if recorded < self.latest.get(host, recorded):
-            raise Violation("groups", f"{host} went back from {self.latest[host]} to {recorded}")
+        latest = self.latest.get(host, recorded)
+        if recorded != latest and recorded.founded <= latest.founded:
+            raise Violation("groups", f"{host} went from {latest} to {recorded}, which is not later")
         self.latest[host] = recorded
 
 

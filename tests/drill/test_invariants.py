@@ -44,8 +44,13 @@ def test_a_host_that_goes_back_fails_even_if_it_lost_its_record(later: Group) ->
     for recorded in (FIRST, later, None):
         groups.check("n1", recorded)
     groups.check("n2", FIRST)
-    with pytest.raises(Violation, match="groups: n1 went back"):
+    with pytest.raises(Violation, match="groups: n1 went from"):
         groups.check("n1", FIRST)
+
+
+def test_a_host_in_a_second_cluster_fails() -> None:
+    with pytest.raises(Violation, match="which is not later"):
+        Groups({"m1": FIRST}).check("m1", FIRST._replace(id="c"))
 
 
 def test_an_old_master_that_serves_beside_the_new_group_fails() -> None:
