@@ -53,7 +53,8 @@ def _is_in_use(config: Config, path: Path) -> bool:
     """Whether events would damage a file that the settings name, or one of the cluster."""
     paths = config.paths
     named = [getattr(config, each.field) for each in HOST if each.type == "path" and each.field != "audit_log_path"]
-    files = {os.path.realpath(each) for each in (*named, config.config_file, paths.config) if each}
+    own = (paths.config, paths.config_copy, paths.group)
+    files = {os.path.realpath(each) for each in (*named, config.config_file, *own) if each}
     real = Path(os.path.realpath(path))
     return str(real) in files or any(real.is_relative_to(os.path.realpath(each)) for each in (paths.store, paths.pki))
 
