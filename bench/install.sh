@@ -52,7 +52,7 @@ step() {
 
 total_ms=0 bin=/usr/lib/knarr/bin
 step "install the package" sh deploy/install.sh "$package"
-trap '$bin/knarr down --purge --data-dir "$scratch/data" >/dev/null' EXIT
+trap '$bin/knarr down --purge --yes --data-dir "$scratch/data" >/dev/null' EXIT
 trap 'exit 130' INT TERM HUP
 step "start the cluster" $bin/knarr up --detach --config /dev/null --data-dir "$scratch/data"
 step "build the image" $bin/python deploy/images/build.py "$scratch/images.tar"

@@ -272,6 +272,17 @@ class TestOneMaster:
         assert_healthy(hosts)
         assert m1.has("only-in-memory")
 
+    def test_damaged_settings_come_back_from_their_copy(self, hosts: list[Host]) -> None:
+        m1 = hosts[0]
+        m1.follow("The store is full")
+        assert "of 2048 MiB" in m1.do("status")
+        m1.do("down")
+        (m1.data_dir / "config.json").write_text("")
+        assert "config.json is damaged" in m1.refuses("status")
+        m1.follow("The settings are lost")
+        assert_healthy(hosts)
+        assert "of 2048 MiB" in m1.do("status")
+
     def test_a_cloned_node_is_refused_and_gets_its_own_name(self, hosts: list[Host]) -> None:
         m1, n2 = hosts
         copy = dataclasses.replace(n2, data_dir=n2.data_dir.with_name("copy"), address=f"{NET}.59")

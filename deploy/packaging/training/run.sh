@@ -4,7 +4,7 @@
 set -eu
 knarr=$1 python=$(dirname "$1")/python first=$2/first second=$2/second here=$(dirname "$0")
 # A process writes its counts when it ends.
-trap 'for each in "$second" "$first"; do [ ! -d "$each" ] || "$knarr" down --purge --data-dir "$each" || :; done' EXIT
+trap 'for each in "$second" "$first"; do [ ! -d "$each" ] || "$knarr" down --purge --yes --data-dir "$each" || :; done' EXIT
 trap 'exit 130' INT TERM HUP
 
 # load ARGUMENT ...: a core that counts is slow, so it may miss the service levels. Any other failure ends the script.
