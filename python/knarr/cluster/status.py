@@ -99,8 +99,7 @@ def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     yield _space_problem(config)
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
-    if not ready:
-        yield store_guard.local_problem(config)
+    yield store_guard.local_problem(config)
     yield _saved_refusal(config, is_running)
     if is_running:
         yield credentials.renewable_problem(config)
