@@ -18,7 +18,7 @@ MEASURED_SECONDS = 50  # the end of the minute of steady load
 # Pods become Ready as usual: a million of them would not be worth waiting for until all are bound.
 LIGHT = {"SCALE_WATCHES": "3", "SCALE_RENEWAL": "40", "SCALE_POD_START": "2"}
 # as many renewals may fail as with Leases every 10 s, before a node counts as lost
-LIGHT_FLAGS = ["--node-monitor-grace-period", "200"]
+LIGHT_FLAGS = ["--node-monitor-grace-period", "200", "--store-quota", "8Gi"]
 CHURN = ("churn", "--rate", "100", "--duration", "60")
 PODS_PER_NODE = 10
 # the processes of either side, as `knarr load` names them, to their row

@@ -32,7 +32,7 @@ NODES, PODS, WATCHES, RENEWAL_SECONDS = 20_000, 1_000_000, 3, 40
 # The numbers in names have a fixed width, so that a copy is as long as its original.
 FIRST_NODE, FIRST_POD = 100_000, 1_000_000
 PREFIX = "node-"
-FLAGS = ("--node-monitor-grace-period", "3600")  # the copies have no heartbeat at first
+FLAGS = ("--store-quota", "8Gi", "--node-monitor-grace-period", "3600")  # the copies have no heartbeat at first
 UID = slice(18, 34)  # in a stored object: rust/knarr-value/src/stored.rs
 BATCH = 200
 CALM_SECONDS, WAIT_SECONDS_MAX = 30, 1800

@@ -38,11 +38,11 @@ groups:
         annotations:
           summary: "Syncs of the log on {{ $labels.instance }} are slow, and every write waits for one."
       - alert: KnarrStoreNearQuota
-        expr: max((knarr_store_live_bytes + knarr_store_history_bytes) / ignoring (space) group_left knarr_store_quota_bytes) > 0.8
+        expr: max(knarr_store_quota_used_bytes / knarr_store_quota_bytes) > 0.8
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The store uses {{ $value | humanizePercentage }} of its quota. When it is full, it accepts only deletions."
+          summary: "The store uses {{ $value | humanizePercentage }} of its quota. When it is full, it accepts no new objects."
       - alert: KnarrStoreDiskFillingUp
         expr: knarr_store_filesystem_available_bytes / knarr_store_filesystem_size_bytes < 0.1
         for: 5m

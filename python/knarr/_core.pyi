@@ -176,6 +176,23 @@ class Encryption:
     def wake(self) -> None: ...
 
 @final
+class Quota:
+    """The quota of a server's store, and the records in which masters publish their values."""
+
+    def __new__(cls, store: Store, machinery: Machinery) -> Quota: ...
+    def set(self, bytes: int) -> None:
+        """Use this quota in this process, and size history, the log and watch rings by it."""
+
+    def usage(self) -> dict[str, int]:
+        """quota_bytes, used_bytes (live records except Events), event_bytes and event_bytes_max."""
+
+    def published(self) -> dict[str, str]:
+        """The records by master, as this member has them. Needs no leader. Raises OSError."""
+
+    def publish(self, name: str, value: str | None) -> None:
+        """Write a master's record, or delete it. Raises OSError."""
+
+@final
 class Records:
     """Keys and values of a store, for programs that use the store directly: see `knarr.raft`."""
 

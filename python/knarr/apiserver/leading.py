@@ -109,6 +109,7 @@ class Leading:
     def _run(self) -> None:
         while not self._ended.is_set():
             try:
+                self._server.quota.reconcile()  # on every master
                 self.look(_PERIOD)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("leading: %s", error)

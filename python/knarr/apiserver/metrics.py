@@ -27,21 +27,25 @@ _SIZES = (
     ("history_bytes", "knarr_store_history_bytes", "Superseded versions."),
     ("changes", "knarr_store_changes", "Changes in history."),
 )
+_QUOTA = (
+    ("quota_bytes", "knarr_store_quota_bytes", "The quota of the store: the smallest value of all masters."),
+    ("used_bytes", "knarr_store_quota_used_bytes", "What counts against the quota: live records except Events."),
+    ("event_bytes", "knarr_store_event_bytes", "Live records of Events, which may take a quarter of the quota."),
+)
 
 
 def server_metrics(server: ApiServer, version: Mapping[str, str]) -> str:
     """None of them needs a leader."""
-    standing, stats = server.store.standing(), server.store.stats()
+    standing, stats, quota = server.store.standing(), server.store.stats(), server.quota.describe()
     is_embedded = "log_bytes" in stats
     families = [
         build_info(version),
         gauge("knarr_leader", "Whether this master runs the scheduler and the controllers.", int(standing["leads"])),
         gauge("knarr_store_available", "Whether this master can read and write.", int(standing["serves"])),
+        *(gauge(name, words, quota[key]) for key, name, words in _QUOTA),
         *server.aggregator.metrics(),
     ]
     if is_embedded:
-        help_text = "Live and history bytes at which a key space rejects all but deletions."
-        families.append(gauge("knarr_store_quota_bytes", help_text, _core.STORE_QUOTA_BYTES))
         families += raft_metrics(standing, server.store.members()[1])
     fsyncs = _core.fsync_metrics() if is_embedded else ""
     scheduler = "" if server.scheduler is None else server.scheduler.metrics()

@@ -23,6 +23,7 @@ from knarr.apiserver.http import Object, Request, Response, Route, StreamedRespo
 from knarr.apiserver.leading import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.metrics import server_metrics
+from knarr.apiserver.quota import MasterQuota, SharedQuota
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.client.encryption_file import KeyFile
@@ -63,7 +64,8 @@ class Options:
     master inherits. security_fingerprints: the same, as masters compare them. encryption_file: the keys of encrypted
     Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption.
     login: the arguments of `_core.Gateway.set_authentication`. admission: the settings of plugins, by name.
-    checkpoint: what the embedded store must hold, in the form of `_core.Store.open`."""
+    checkpoint: what the embedded store must hold, in the form of `_core.Store.open`.
+    quota: the store's quota as far as this master is concerned."""
 
     store_dir: str
     pki_dir: str
@@ -87,6 +89,7 @@ class Options:
     login: tuple[bytes, Sequence[str]] | None = None
     admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     checkpoint: tuple[int, int, int] | None = None
+    quota: MasterQuota | None = None
 
 
 class ApiServer:
@@ -117,6 +120,7 @@ class ApiServer:
         self.admission = tuple(admission)
         self.plurals: dict[tuple[str, str], str] = {}
         self.machinery = _core.Machinery(store, type_table())
+        self.quota = SharedQuota(self)
         self._cluster = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
         self.add_kinds(*kinds)
         self.gateway = _core.Gateway(self.machinery, **authn)
@@ -209,6 +213,8 @@ class ApiServer:
         self._health.done("kinds")
         if options.audit is not None:
             self.audit_backends = audit.start(self, options.audit)
+        self.quota.own = options.quota
+        self.quota.reconcile()
         self.leading = Leading(self, options)
         self.leading.look(0)
         self._health.done("leading")

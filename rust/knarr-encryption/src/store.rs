@@ -7,7 +7,7 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, Revision};
 use knarr_store::{
     Change, Cmp, Compare, KeySpace, Lease, Op, OpResult, Page, Record, Sink, Standing, Store, StoreError, Txn,
-    TxnOutcome, Visit,
+    TxnOutcome, Usage, Visit,
 };
 use parking_lot::RwLock;
 
@@ -243,6 +243,10 @@ impl Store for EncryptedStore {
 
     fn compacted(&self, space: KeySpace) -> Revision {
         self.inner.compacted(space)
+    }
+
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.inner.usage(space)
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

@@ -1,7 +1,7 @@
 //! What calls and background tasks share: the connections, the state in memory, and what is known of the other masters.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +40,7 @@ pub(crate) struct Shared {
     pub standing: watch::Sender<Standing>,
     pub writes: AtomicU64,
     pub questions: AtomicU64,
+    pub history_bytes_max: AtomicUsize,
     /// Until when reads need not ask etcd, in nanoseconds of the clock.
     reads_until: AtomicU64,
     open: AtomicBool,
@@ -73,6 +74,7 @@ impl Shared {
             reads_until: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             questions: AtomicU64::new(0),
+            history_bytes_max: AtomicUsize::new(options.history_bytes_max),
             open: AtomicBool::new(true),
             etcd: AtomicU64::new(0),
             last: Mutex::default(),

@@ -138,6 +138,11 @@ impl EtcdStore {
         }
     }
 
+    /// Sets the bytes of superseded versions in memory beyond which history is compacted early.
+    pub fn set_history_bytes_max(&self, bytes: usize) {
+        self.shared.history_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
     /// The state in memory.
     #[must_use]
     pub fn machine(&self) -> &Machine {
@@ -189,6 +194,10 @@ impl Store for EtcdStore {
 
     fn compacted(&self, space: KeySpace) -> Revision {
         self.shared.machine.compacted(space)
+    }
+
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.shared.machine.usage(space)
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use knarr_base::{Revision, limits};
@@ -27,10 +28,15 @@ impl Shared {
         let mut compacted = Instant::now();
         let mut maintained = Instant::now();
         while self.is_open() {
+            let settled = self.progress.applied();
             sleep(CHECK).await;
             let serves = self.barrier().await.is_ok() && self.is_open();
             self.group.lock().serves = serves;
             self.show();
+            if self.is_history_full() {
+                let shared = Arc::clone(&self);
+                let _ = tokio::task::spawn_blocking(move || shared.shrink_history(settled)).await;
+            }
             if maintained.elapsed() < Duration::from_secs(limits::MAINTENANCE_SECONDS) {
                 continue;
             }
@@ -62,14 +68,32 @@ impl Shared {
         }
     }
 
+    fn is_history_full(&self) -> bool {
+        let bytes: usize = KeySpace::ALL.iter().map(|space| self.machine.usage(*space).history_bytes).sum();
+        bytes > self.history_bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Drops history in memory until it fits, but none after `settled`: transactions in progress still read it.
+    fn shrink_history(&self, settled: Revision) {
+        let bytes_max = self.history_bytes_max.load(Ordering::Relaxed);
+        for space in KeySpace::ALL {
+            while let Some(revision) = self.machine.early_compaction(space, bytes_max) {
+                self.machine.compact(space, revision.min(settled));
+                self.machine.maintain(|_| Revision(0));
+                if revision >= settled {
+                    break;
+                }
+            }
+        }
+    }
+
     /// The revision up to which history is old enough to be dropped.
     fn due(&self, samples: &mut VecDeque<(Instant, Revision)>) -> Option<Revision> {
         let current = self.progress.applied();
         if samples.back().is_none_or(|(_, last)| *last != current) {
             samples.push_back((Instant::now(), current));
         }
-        let bytes: usize = KeySpace::ALL.iter().map(|space| self.machine.usage(*space).history_bytes).sum();
-        let full = bytes > self.options.history_bytes_max;
+        let full = self.is_history_full();
         let mut due = None;
         while samples.len() > 1 && (samples[1].0.elapsed() >= self.options.history || full && due.is_none()) {
             due = samples.pop_front().map(|(_, revision)| revision);

@@ -15,7 +15,7 @@ use knarr_base::net::Nobody;
 use knarr_base::{Clock, Disk, DiskErrorKind, Instant, LogIndex, Net, Revision};
 use knarr_raft::{Change, Membership, Snapshot, SnapshotWriter, snapshot};
 use knarr_replica::{MemberStatus, Replica};
-use knarr_store::{Answer, Command, KeySpace, Lessor, Machine, Pin, Standing, StoreError, encode_command};
+use knarr_store::{Answer, Bounds, Command, KeySpace, Lessor, Machine, Pin, Standing, StoreError, encode_command};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -26,6 +26,8 @@ pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
 
 /// The pause after a snapshot that failed because the disk was full.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two early compactions, in which the log applies the first one.
+const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
 /// How long a leader that shuts down waits for its successor.
 const HAND_OVER: Duration = Duration::from_secs(1);
 /// The pause before a member's new address is proposed again.
@@ -61,6 +63,8 @@ pub(crate) struct Queue {
     pub hand_over: bool,
     /// Somebody has requested a snapshot.
     pub snapshot: bool,
+    /// History was compacted early, and may still be too large.
+    pub history: bool,
     /// Somebody has requested a new segment, and waits for its number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
     /// A durable snapshot with its file size, so that the Raft thread can release the log. None: the disk is full.
@@ -87,6 +91,7 @@ impl Queue {
             && self.changes.is_empty()
             && self.finished.is_none()
             && !self.snapshot
+            && !self.history
             && self.roll.is_none()
             && !self.hand_over
     }
@@ -114,6 +119,9 @@ pub(crate) struct Shared {
     pub clock: Arc<dyn Clock>,
     pub lessor: Mutex<Lessor>,
     pub counters: Counters,
+    pub bounds: Mutex<Bounds>,
+    /// A [`Task::ShrinkHistory`] is waiting or running.
+    pub history_full: AtomicBool,
     pub stop: AtomicBool,
     pub open: AtomicBool,
     pub standing: watch::Sender<Standing>,
@@ -147,13 +155,19 @@ fn fatal(message: &str, error: &dyn std::fmt::Display) -> ! {
     std::process::abort();
 }
 
+/// What the Raft thread asks of the maintenance thread.
+pub(crate) enum Task {
+    Snapshot(Snapshot, Pin),
+    ShrinkHistory,
+}
+
 /// The Raft thread.
 pub(crate) struct Driver {
     pub shared: Arc<Shared>,
     pub replica: Replica<Reply>,
     /// None: a store that cannot be a member of a larger group.
     pub members: Option<Members>,
-    pub snapshots: std::sync::mpsc::Sender<(Snapshot, Pin)>,
+    pub tasks: std::sync::mpsc::Sender<Task>,
     /// When the last tick was due.
     pub ticked: std::time::Instant,
     /// When commands were last taken from the queue.
@@ -209,10 +223,7 @@ impl Driver {
                 let number = self.replica.roll_log().unwrap_or_else(|error| fatal("cannot begin a segment", &error));
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
-            if let Some(begun) = self.replica.begin_snapshot(taken.snapshot) {
-                // The other thread ends after this one.
-                let _ = self.snapshots.send(begun);
-            }
+            self.start_tasks(taken.snapshot);
             self.show(passed > 0);
             if taken.closed {
                 self.hand_over(tick);
@@ -232,6 +243,19 @@ impl Driver {
         {
             self.described = std::time::Instant::now();
             let _ = self.replica.change(&change);
+        }
+    }
+
+    /// Starts what is due on the maintenance thread, which ends after this one.
+    fn start_tasks(&mut self, wants_snapshot: bool) {
+        let bounds = *self.shared.bounds.lock();
+        let is_full = |space| self.shared.machine.usage(space).history_bytes > bounds.history_bytes_max;
+        if KeySpace::ALL.into_iter().any(is_full) && !self.shared.history_full.swap(true, Ordering::SeqCst) {
+            let _ = self.tasks.send(Task::ShrinkHistory);
+        }
+        let is_log_full = self.replica.group().log_bytes() >= bounds.log_bytes_max;
+        if let Some((snapshot, pin)) = self.replica.begin_snapshot(wants_snapshot || is_log_full) {
+            let _ = self.tasks.send(Task::Snapshot(snapshot, pin));
         }
     }
 
@@ -379,10 +403,9 @@ impl Driver {
 /// The maintenance thread. It handles snapshots, spare segments, history and leases.
 pub(crate) struct Maintenance {
     pub shared: Arc<Shared>,
-    pub snapshots: std::sync::mpsc::Receiver<(Snapshot, Pin)>,
+    pub tasks: std::sync::mpsc::Receiver<Task>,
     pub spare: Box<dyn Fn() -> Result<(), knarr_base::DiskError> + Send>,
     pub history: Duration,
-    pub history_bytes_max: usize,
     pub interval: Duration,
     /// Time between two audits.
     pub audit: Duration,
@@ -393,10 +416,17 @@ impl Maintenance {
         // When each revision was current, oldest first. Anything older than `history` is compacted.
         let mut samples: [VecDeque<(Instant, Revision)>; 2] = Default::default();
         let mut audited = self.shared.clock.now();
+        let mut looked = std::time::Instant::now();
         self.make_spare();
         loop {
-            match self.snapshots.recv_timeout(self.interval) {
-                Ok((snapshot, pin)) => {
+            match self.tasks.recv_timeout(self.interval.saturating_sub(looked.elapsed())) {
+                Ok(Task::ShrinkHistory) => {
+                    self.shrink_history();
+                    if looked.elapsed() < self.interval {
+                        continue;
+                    }
+                }
+                Ok(Task::Snapshot(snapshot, pin)) => {
                     let bytes = match write_snapshot(&*self.shared.disk, &self.shared.machine, &snapshot, &pin) {
                         Ok(bytes) => Some(bytes),
                         Err(error) if error.kind == DiskErrorKind::Full => {
@@ -418,6 +448,7 @@ impl Maintenance {
                 return;
             }
             self.look_after(&mut samples);
+            looked = std::time::Instant::now();
             let now = self.shared.clock.now();
             if now.since(audited) >= self.audit {
                 audited = now;
@@ -455,9 +486,8 @@ impl Maintenance {
             if samples.back().is_none_or(|(_, last)| *last != current) {
                 samples.push_back((now, current));
             }
-            let full = self.shared.machine.usage(space).history_bytes > self.history_bytes_max;
             let mut due = None;
-            while samples.len() > 1 && (now.since(samples[1].0) >= self.history || full && due.is_none()) {
+            while samples.len() > 1 && now.since(samples[1].0) >= self.history {
                 due = samples.pop_front().map(|(_, revision)| revision);
             }
             let due = due.filter(|revision| leads && *revision > self.shared.machine.compacted(space));
@@ -472,6 +502,23 @@ impl Maintenance {
         }
         self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
         self.make_spare();
+    }
+
+    /// Packs all history, and has its older half compacted if that is not enough. Any member may propose this, because
+    /// the leader's history may be smaller, or its limit larger.
+    fn shrink_history(&self) {
+        let (machine, bytes_max) = (&self.shared.machine, self.shared.bounds.lock().history_bytes_max);
+        machine.maintain(|space| machine.revision(space));
+        let serves = self.shared.standing.borrow().serves;
+        let due = KeySpace::ALL.map(|space| machine.early_compaction(space, bytes_max).filter(|_| serves));
+        for (space, revision) in KeySpace::ALL.into_iter().zip(due) {
+            let Some(revision) = revision else { continue };
+            self.propose(&Command::Compact { space, revision });
+        }
+        std::thread::sleep(COMPACTION_PAUSE);
+        self.shared.history_full.store(false, Ordering::SeqCst);
+        // An idle Raft thread would not look at the history again.
+        self.shared.tell(|queue| queue.history |= due.iter().any(Option::is_some));
     }
 
     /// Creates the next segment. On a full disk this may fail, because the segment is not needed yet; whoever needs it

@@ -11,8 +11,8 @@ use knarr_base::{BoxFuture, Clock, Disk, DiskError, DiskErrorKind, Revision, Rng
 use knarr_raft::{Change, Checkpoint, Identity, Member, Membership};
 use knarr_replica::Replica;
 use knarr_store::{
-    Answer, Command, KeySpace, Lease, Lessor, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Usage,
-    Visit, encode_command, txn_outcome,
+    Answer, Bounds, Command, KeySpace, Lease, Lessor, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome,
+    Usage, Visit, encode_command, txn_outcome,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -170,6 +170,8 @@ impl LocalStore {
             clock,
             lessor: Mutex::new(lessor),
             counters: Default::default(),
+            bounds: Mutex::new(Bounds { history_bytes_max: options.history_bytes_max, ..Bounds::default() }),
+            history_full: AtomicBool::new(false),
             stop: AtomicBool::new(false),
             open: AtomicBool::new(true),
             standing: watch::Sender::new(replica.standing()),
@@ -182,19 +184,18 @@ impl LocalStore {
         });
         let members = options.member.as_ref().map(|member| start_members(&shared, &replica, member, options.level));
         let members = members.transpose()?;
-        let (snapshots, requests) = std::sync::mpsc::channel();
+        let (tasks, requests) = std::sync::mpsc::channel();
         let maintenance = Maintenance {
             shared: shared.clone(),
-            snapshots: requests,
+            tasks: requests,
             spare: Box::new(replica.group().spare()),
             history: options.history,
-            history_bytes_max: options.history_bytes_max,
             interval: options.maintenance,
             audit: options.audit,
         };
         let ticked = std::time::Instant::now();
         let driver =
-            Driver { shared: shared.clone(), replica, members, snapshots, ticked, taken: ticked, described: ticked };
+            Driver { shared: shared.clone(), replica, members, tasks, ticked, taken: ticked, described: ticked };
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             // A panic there is a broken invariant. Without that thread nobody would get a response, so the whole
             // process ends.
@@ -254,6 +255,11 @@ impl LocalStore {
         }
     }
 
+    /// Sets the limits of this member's memory.
+    pub fn set_bounds(&self, bounds: Bounds) {
+        *self.shared.bounds.lock() = bounds;
+    }
+
     /// The feature level that all members have agreed on.
     #[must_use]
     pub fn level(&self) -> u32 {
@@ -274,7 +280,8 @@ impl LocalStore {
     }
 
     fn transact(&self, txn: Txn, unhurried: bool) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if let Err(full) = self.shared.machine.check_quota(&txn, limits::SPACE_BYTES_MAX) {
+        let bytes_max = self.shared.bounds.lock().live_bytes_max;
+        if let Err(full) = self.shared.machine.check_quota(&txn, bytes_max) {
             return Box::pin(std::future::ready(Err(full)));
         }
         let answer = self.submit_at(&Command::Txn(txn), unhurried);
@@ -425,6 +432,10 @@ impl Store for LocalStore {
 
     fn compacted(&self, space: KeySpace) -> Revision {
         self.shared.machine.compacted(space)
+    }
+
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.shared.machine.usage(space)
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

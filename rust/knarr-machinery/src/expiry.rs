@@ -1,4 +1,5 @@
-//! Removes objects of some kinds when they have not changed for a while, such as Events after an hour.
+//! Removes objects of some kinds when they have not changed for a while, such as Events after an hour. The
+//! oldest Events go earlier if all together approach their share of the store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use knarr_base::Revision;
 use knarr_store::KeySpace;
 
 use crate::machinery::Machinery;
+use crate::quota::EVENTS;
 use crate::registry::KindEntry;
 use crate::write::commit::{Extra, Reads};
 
@@ -31,8 +33,9 @@ pub(crate) async fn sweep(machinery: &Arc<Machinery>) {
     }
     let reads = Reads { term: Some(standing.term), ..Reads::default() };
     for entry in mortal() {
-        if let Some(due) = due.get(&entry.compiled.lifetime_seconds) {
-            remove(machinery, entry, *due, &reads).await;
+        let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { None };
+        if let Some(due) = due.get(&entry.compiled.lifetime_seconds).copied().max(surplus) {
+            remove(machinery, entry, due, &reads).await;
         }
     }
 }

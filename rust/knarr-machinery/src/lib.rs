@@ -22,6 +22,7 @@ mod expiry;
 mod forms;
 pub mod hooks;
 pub mod machinery;
+mod quota;
 pub mod registry;
 pub mod request;
 pub mod status;
@@ -32,6 +33,7 @@ mod written;
 
 pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Received, Webhooks};
 pub use machinery::{Machinery, Parts};
+pub use quota::QuotaUsage;
 pub use registry::{KindEntry, Registry};
 pub use request::{Accept, Api, Encoding, FieldValidation, Form, Options, Preconditions, Request, Response, Verb};
 pub use status::{Cause, Details, Resource, Status};

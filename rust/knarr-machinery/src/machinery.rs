@@ -25,6 +25,7 @@ use crate::cache::renewals::Renewals;
 use crate::conversion::Conversions;
 use crate::encode::object;
 use crate::hooks::{Guard, Hooks, Webhooks};
+use crate::quota::Quota;
 use crate::registry::{KindEntry, LOOKED_UP, Registry};
 use crate::status::Status;
 
@@ -52,6 +53,7 @@ pub struct Machinery {
     rng: Arc<Mutex<Box<dyn Rng>>>,
     registry: ArcSwap<Registry>,
     pub(crate) ages: Ages,
+    pub(crate) quota: Quota,
     /// Objects as protobuf.
     pub(crate) messages: Encoded,
     pub(crate) parsed: Parsed,
@@ -69,6 +71,7 @@ impl Machinery {
         parts.store.subscribe(configurations.clone());
         let (webhooks, rng) = (Arc::default(), Arc::new(Mutex::new(parts.rng)));
         Arc::new(Self {
+            quota: Quota::new(&*parts.store),
             store: parts.store,
             hub: parts.hub,
             clock: parts.clock,

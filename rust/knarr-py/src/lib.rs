@@ -25,6 +25,7 @@ mod ownership;
 mod pause;
 mod plan;
 mod pod;
+mod quota;
 mod records;
 mod response_stream;
 mod runtime;
@@ -64,6 +65,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     ownership::register(m)?;
     pause::register(m)?;
     pod::register(m)?;
+    quota::register(m)?;
     records::register(m)?;
     response_stream::register(m)?;
     schedule::register(m)?;

@@ -10,7 +10,7 @@ use knarr_etcd::EtcdStore;
 use knarr_io::members::{self, TlsFiles};
 use knarr_io::{LocalStore, Options, SystemClock};
 use knarr_raft::{Checkpoint, Identity};
-use knarr_store::{KeySpace, Store as _};
+use knarr_store::{Bounds, KeySpace, Store as _};
 use pyo3::exceptions::{PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
@@ -47,6 +47,13 @@ impl Store {
         match &self.inner {
             Inner::Embedded(store) => store.clone(),
             Inner::Etcd(store) => store.clone(),
+        }
+    }
+
+    pub(crate) fn set_bounds(&self, bounds: Bounds) {
+        match &self.inner {
+            Inner::Embedded(store) => store.set_bounds(bounds),
+            Inner::Etcd(store) => store.set_history_bytes_max(bounds.history_bytes_max),
         }
     }
 

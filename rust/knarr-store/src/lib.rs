@@ -10,6 +10,7 @@ mod machine;
 mod member;
 mod memory;
 mod mirror;
+mod quota;
 mod skip;
 mod snapshot;
 mod space;
@@ -21,6 +22,7 @@ pub use machine::{Answer, Answered, Lease, Lessor, Machine, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};
 pub use mirror::Followed;
+pub use quota::{Bounds, live_bytes};
 pub use snapshot::{Pin, Spread, one_by_one};
 pub use space::{Usage, counted};
 pub use types::{

@@ -186,18 +186,6 @@ impl Machine {
         }
     }
 
-    /// Refuses a transaction that writes into a key space of more than `bytes_max`. This is checked before it is
-    /// proposed, and never while an entry is applied. The memory for history depends on how this process has packed it,
-    /// but the entries of the log must have the same effect on every member and at every replay.
-    ///
-    /// Errors: [`StoreError::QuotaExceeded`].
-    pub fn check_quota(&self, txn: &Txn, bytes_max: usize) -> Result<(), StoreError> {
-        let usage = self.usage(txn.space);
-        let full = usage.live_bytes + usage.history_bytes >= bytes_max;
-        let puts = || txn.then.iter().chain(&txn.otherwise).any(|op| matches!(op, Op::Put { .. }));
-        if full && puts() { Err(StoreError::QuotaExceeded) } else { Ok(()) }
-    }
-
     /// The last known incarnation of `member`; its next one has to be greater.
     #[must_use]
     pub fn incarnation(&self, member: MemberId) -> u64 {

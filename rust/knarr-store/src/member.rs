@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::machine::Lease;
 use crate::memory::MemoryStore;
+use crate::space::Usage;
 use crate::types::{Change, KeySpace, Op, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit};
 
 /// A member whose group is a [`MemoryStore`], which others may also write to. Their writes are applied here only at
@@ -113,6 +114,10 @@ impl Store for MemoryMember {
 
     fn compacted(&self, space: KeySpace) -> Revision {
         self.own.compacted(space)
+    }
+
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.own.usage(space)
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use crate::command::{Batch, Command, encode_command};
 use crate::machine::{Answer, Lease, Machine, txn_outcome};
+use crate::space::Usage;
 use crate::types::{
     Change, KeySpace, LEVEL_VERSIONS, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit,
 };
@@ -83,6 +84,10 @@ impl Store for MemoryStore {
 
     fn compacted(&self, space: KeySpace) -> Revision {
         self.machine.compacted(space)
+    }
+
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.machine.usage(space)
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use knarr_base::{BoxFuture, MemberId, Revision, Term};
 
 use crate::machine::Lease;
+use crate::space::Usage;
 
 /// A set of keys with its own revision, history and quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -225,6 +226,8 @@ pub trait Store: Send + Sync {
     fn revision(&self, space: KeySpace) -> Revision;
     /// History up to and including this revision is compacted.
     fn compacted(&self, space: KeySpace) -> Revision;
+    /// The sizes of a space in this member's memory.
+    fn usage(&self, space: KeySpace) -> Usage;
     /// One key, now or at revision `at`.
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError>;
     /// The keys from `from` to `to` (exclusive; empty: to the end), all at one revision, which is returned too. `limit`
@@ -327,7 +330,7 @@ pub enum StoreError {
     TooLarge { bytes: usize, bytes_max: usize },
     /// The transaction has more operations than [`knarr_base::limits::TXN_OPS_MAX`].
     TooManyOps { ops: usize, ops_max: usize },
-    /// The key space is full; deletions are still accepted.
+    /// The key space is full; writes that do not make it larger are still accepted.
     QuotaExceeded,
     /// A key is put twice, or put and deleted, in one transaction.
     DuplicateKey { key: Bytes },

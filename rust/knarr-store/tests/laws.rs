@@ -285,9 +285,11 @@ fn what_an_earlier_leader_decided_is_refused_and_a_full_space_is_no_matter_of_th
     assert!(apply(3, 3).is_ok());
     assert_eq!(apply(4, 3), Err(StoreError::Superseded { term: Term(4) }));
     assert_eq!(machine.revision(SPACE), Revision(2));
-    // According to how this process packed its history, the store is full. It proposes nothing more, but still applies
-    // what was proposed.
-    assert_eq!(machine.check_quota(&put(SPACE, "a", "b"), 1), Err(StoreError::QuotaExceeded));
+    // By this process's limit, the store is full. It proposes nothing that adds to it, but still applies what was
+    // proposed.
+    assert_eq!(machine.check_quota(&put(SPACE, "new", "b"), 1), Err(StoreError::QuotaExceeded));
+    assert_eq!(machine.check_quota(&put(SPACE, "a", "a longer value"), 1), Err(StoreError::QuotaExceeded));
+    assert_eq!(machine.check_quota(&put(SPACE, "a", ""), 1), Ok(()));
     let delete = Op::Delete { from: "a".into(), to: None };
     assert_eq!(machine.check_quota(&Txn { then: vec![delete], ..put(SPACE, "a", "b") }, 1), Ok(()));
     assert_eq!(machine.check_quota(&put(SPACE, "a", "b"), usize::MAX), Ok(()));
@@ -359,4 +361,16 @@ fn five_versions_of_a_pod_cost_well_under_eight_kilobytes() {
     assert!(each < 5_000, "{each} bytes a pod: {usage:?}");
     let (page, _) = store.machine().range(SPACE, b"", b"", Some(Revision(u64::from(keys) + 1)), 1).unwrap();
     assert_eq!(page.records[0].1.value[900..905], *b"00000");
+}
+
+#[test]
+fn early_compaction_halves_history_until_it_fits() {
+    let store = MemoryStore::new();
+    for round in 0..100 {
+        store.txn_now(put(SPACE, "a", vec![round; 1_000])).unwrap();
+    }
+    while let Some(revision) = store.machine().early_compaction(SPACE, 20_000) {
+        store.compact_now(SPACE, revision).unwrap();
+    }
+    assert!((10_000..=20_000).contains(&store.machine().usage(SPACE).history_bytes));
 }

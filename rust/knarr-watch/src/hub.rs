@@ -1,7 +1,7 @@
 //! The hub: receives the store's changes in order, keeps a ring buffer per resource, and wakes the affected watchers.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -60,6 +60,8 @@ pub(crate) struct Shared {
     pub store: Arc<dyn Store>,
     pub clock: Arc<dyn Clock>,
     pub limits: Limits,
+    /// At first that of `limits`.
+    ring_bytes_max: AtomicUsize,
     wakes: Wakes,
     /// The rings contain every change up to here.
     seen: AtomicU64,
@@ -107,6 +109,7 @@ impl Hub {
             store: Arc::clone(&store),
             clock,
             limits,
+            ring_bytes_max: AtomicUsize::new(limits.ring_bytes_max),
             wakes: Wakes::default(),
             seen: AtomicU64::new(0),
             resources: RwLock::default(),
@@ -117,6 +120,11 @@ impl Hub {
         // Read after subscribing: a change in between is in the revision, in the ring or in both, but never in neither.
         shared.seen.fetch_max(store.revision(KeySpace::Cluster).0, Ordering::AcqRel);
         Self { shared }
+    }
+
+    /// Changes [`Limits::ring_bytes_max`].
+    pub fn set_ring_bytes_max(&self, bytes: usize) {
+        self.shared.ring_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Registers the resource under a key prefix of two segments (`apps/deployments/`). Registering it again returns
@@ -341,7 +349,7 @@ impl Shared {
 
     fn evict(&self, ring: &mut Ring) {
         let oldest = self.clock.now().0.saturating_sub(self.limits.ring_age_seconds_max * 1_000_000_000);
-        ring.evict(self.limits.ring_bytes_max, oldest);
+        ring.evict(self.ring_bytes_max.load(Ordering::Relaxed), oldest);
     }
 }
 
@@ -397,7 +405,7 @@ impl Resource {
         let _alone = self.recalling.lock();
         let floor = {
             let ring = &self.state.lock().ring;
-            if from >= ring.floor() || ring.bytes() > shared.limits.ring_bytes_max / 2 {
+            if from >= ring.floor() || ring.bytes() > shared.ring_bytes_max.load(Ordering::Relaxed) / 2 {
                 return;
             }
             ring.floor()

@@ -30,7 +30,7 @@ def listed(server: ApiServer, request: Request) -> Response:
     stats = server.store.stats()
     figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": sum(size_of(stats))}
     found = {"cluster": cluster, "members": members, "standing": server.store.standing(), "etcd": server.store.etcd()}
-    return answer(request, found | figures | {"group": server.group})
+    return answer(request, found | figures | {"group": server.group, "quota": server.quota.describe()})
 
 
 def hear_of_group(server: ApiServer, request: Request) -> Response:

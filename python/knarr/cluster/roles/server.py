@@ -10,6 +10,7 @@ import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
+from knarr.apiserver.quota import MasterQuota
 from knarr.apiserver.routes.join import requires_raft_ca
 from knarr.cluster import (
     admission,
@@ -26,6 +27,7 @@ from knarr.cluster import (
     security,
     service_range,
     store_guard,
+    store_quota,
     stores,
 )
 from knarr.cluster.backup_timer import BackupTimer
@@ -83,6 +85,7 @@ def run(config: Config) -> None:
         login=authentication.for_server(config, security.contents(config)),
         admission=admission.for_server(config, security.contents(config)),
         checkpoint=store_guard.checkpoint(config),
+        quota=MasterQuota(store_quota.own_bytes(config), config.node_name, bool(config.store_quota)),
     )
     try:
         server = ApiServer.open(options)

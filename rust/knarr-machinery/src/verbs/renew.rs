@@ -21,6 +21,7 @@ use knarr_value::{Str, Value, stored};
 use crate::cache::renewals::{Known, filled};
 use crate::encode::answer;
 use crate::machinery::Machinery;
+use crate::quota::RESERVED_WRITE_BYTES_MAX;
 use crate::request::{Encoding, Request, Response};
 use crate::status::Status;
 use crate::write::admit::admission;
@@ -65,7 +66,8 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let now = machinery.clock.wall().rfc3339();
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
-    if !same || !canonical(time) {
+    // The normal path slows down writers whose large versions outrun compaction.
+    if !same || !canonical(time) || record.value.len() > RESERVED_WRITE_BYTES_MAX {
         return Ok(None);
     }
     // An update that changes nothing writes nothing, and owners are sorted by their times.

@@ -14,6 +14,7 @@ use knarr_value::{Str, Value, stored};
 
 use crate::forms;
 use crate::machinery::Machinery;
+use crate::quota::Put;
 use crate::registry::KindEntry;
 use crate::request::Request;
 use crate::status::{Resource, Status};
@@ -24,6 +25,9 @@ use crate::write::meta;
 /// 5).
 pub(crate) const TRIES: usize = 5;
 
+/// The user of the server's own requests.
+const SERVER: &str = "system:apiserver";
+
 /// Everything that a decision is based on, in the form that the transaction compares.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
@@ -33,6 +37,8 @@ pub(crate) struct Reads {
     pub ranges: Vec<(Bytes, Bytes, Revision)>,
     /// The decision was made by the leader of this term, which must still lead.
     pub term: Option<Term>,
+    /// The server itself writes, so it may use all of the store's reserve.
+    pub by_server: bool,
     /// What admission has read so far. Each pass gets the same data, and nothing is compared twice.
     pub found: Vec<(Read, Found)>,
 }
@@ -43,7 +49,7 @@ pub(crate) type Found = Vec<(Read, Option<Arc<Value>>)>;
 impl Reads {
     /// Nothing read yet, for a write that was requested.
     pub fn of(request: &Request) -> Self {
-        Self { term: request.options.term, ..Self::default() }
+        Self { term: request.options.term, by_server: request.user.name == SERVER, ..Self::default() }
     }
 }
 
@@ -83,6 +89,18 @@ impl Machinery {
         reads: &Reads,
         extra: Extra,
     ) -> Result<Committed, Status> {
+        let _pending = match &value {
+            Some(value) => {
+                let old = self.get_record(key)?;
+                // A conflict is reported as such, also by a full store.
+                if old.as_ref().is_some_and(|old| old.mod_revision > expected) && self.quota_usage().is_full() {
+                    return Ok(Committed::Changed(old));
+                }
+                let put = Put { key, value, old: old.as_deref(), others: &extra.ops, by_server: reads.by_server };
+                Some(self.reserve(&put).await?)
+            }
+            None => None,
+        };
         let same =
             |key: &Bytes, revision: Revision| Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision };
         let mut compare = Vec::with_capacity(2 + reads.keys.len() + reads.ranges.len() + extra.compare.len());

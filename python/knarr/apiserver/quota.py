@@ -1,0 +1,90 @@
+"""The masters agree on the store's quota: each publishes its own value in the store, and all use the smallest.
+
+The core enforces it (`rust/knarr-machinery/src/quota.rs`). A master of an earlier release publishes none.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass
+from typing import TYPE_CHECKING, Any
+
+from knarr import _core
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+log = logging.getLogger("knarr.apiserver")
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class MasterQuota:
+    """The quota that one master allows. is_set: it comes from the setting, not from the master's memory."""
+
+    bytes: int
+    master: str
+    is_set: bool = False
+
+
+class SharedQuota:
+    """The quota of one server. Without `own`, the server publishes nothing and has the largest default."""
+
+    def __init__(self, server: ApiServer) -> None:
+        self._server = server
+        self._core = _core.Quota(server.store, server.machinery)
+        self.own: MasterQuota | None = None
+        self._smallest = MasterQuota(_core.STORE_QUOTA_BYTES, "")
+        self._core.set(self._smallest.bytes)
+
+    def describe(self) -> dict[str, Any]:
+        """The sizes of `_core.Quota.usage`, the master whose value applies, and whether it has the setting."""
+        return self._core.usage() | {"master": self._smallest.master, "is_set": self._smallest.is_set}
+
+    def reconcile(self) -> None:
+        """Use the smallest value, publish this master's, and delete those of removed masters. Call it regularly."""
+        if (own := self.own) is None:
+            return
+        records = self._core.published()
+        masters = self._masters(records)
+        others = (_parsed(text) for name, text in records.items() if name in masters and name != own.master)
+        smallest = min([own, *filter(None, others)])
+        if smallest.bytes != self._smallest.bytes:
+            self._core.set(smallest.bytes)
+            log.info("the store's quota is set", extra={"bytes": smallest.bytes, "master": smallest.master})
+        self._smallest = smallest
+        standing = self._server.store.standing()
+        try:
+            if standing["serves"] and own.master in masters and _parsed(records.get(own.master, "")) != own:
+                self._core.publish(own.master, json.dumps(asdict(own)))
+            for name in records.keys() - masters - {own.master} if standing["leads"] else ():
+                self._core.publish(name, None)
+        except OSError as error:
+            log.warning("could not publish the store's quota", extra={"error": str(error)})
+
+    def _masters(self, published: Iterable[str]) -> set[str]:
+        """The names of those that count. On etcd, only running masters are members; a stopped one counts as long as its
+        Node exists."""
+        members = {each["name"] for each in self._server.store.members()[1]}
+        absent = [name for name in published if name not in members]
+        if absent and "log_bytes" not in self._server.store.stats():
+            members.update(filter(self._has_node, absent))
+        return members
+
+    def _has_node(self, name: str) -> bool:
+        try:
+            self._server.local.request("get", "", "v1", "nodes", "", name, query={"resourceVersion": "0"})
+        except StatusError as error:
+            return error.code != 404
+        return True
+
+
+def _parsed(text: str) -> MasterQuota | None:
+    """None for a record that this release cannot read."""
+    try:
+        record = json.loads(text)
+        return MasterQuota(int(record["bytes"]), str(record["master"]), bool(record["is_set"]))
+    except (ValueError, TypeError, KeyError):
+        return None

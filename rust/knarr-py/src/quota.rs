@@ -1,0 +1,74 @@
+//! `_core.Quota`: sets the quota of a server's store, and holds the values that the masters publish for each other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use knarr_machinery::Machinery;
+use knarr_store::{Bounds, KeySpace};
+use pyo3::exceptions::PyOSError;
+use pyo3::prelude::*;
+
+use crate::machinery::PyMachinery;
+use crate::records::conditional;
+use crate::runtime::runtime;
+use crate::store::Store;
+
+/// One record for each master, by its name.
+const RECORDS: &str = "knarr/quota/";
+const RECORDS_END: &str = "knarr/quota0";
+
+/// Quota(store, machinery)
+#[pyclass(frozen, module = "knarr._core")]
+struct Quota {
+    store: Py<Store>,
+    machinery: Arc<Machinery>,
+}
+
+#[pymethods]
+impl Quota {
+    #[new]
+    fn new(store: Py<Store>, machinery: PyRef<'_, PyMachinery>) -> Self {
+        Self { store, machinery: machinery.shared() }
+    }
+
+    /// Uses this quota from now on, in this process.
+    fn set(&self, py: Python<'_>, bytes: usize) {
+        py.detach(|| {
+            self.machinery.set_quota(bytes);
+            self.store.get().set_bounds(Bounds::for_quota(bytes));
+        });
+    }
+
+    /// In bytes: quota_bytes, used_bytes, event_bytes, event_bytes_max.
+    fn usage(&self, py: Python<'_>) -> BTreeMap<&'static str, usize> {
+        let usage = py.detach(|| self.machinery.quota_usage());
+        BTreeMap::from([
+            ("quota_bytes", usage.quota),
+            ("used_bytes", usage.used),
+            ("event_bytes", usage.events),
+            ("event_bytes_max", usage.events_max),
+        ])
+    }
+
+    /// The masters' records as this member has them. Needs no leader. Raises OSError.
+    fn published(&self, py: Python<'_>) -> PyResult<BTreeMap<String, String>> {
+        let (from, to) = (RECORDS.as_bytes(), RECORDS_END.as_bytes());
+        let read = py.detach(|| self.store.get().raw().range(KeySpace::Cluster, from, to, None, 0));
+        let (page, _) = read.map_err(|error| PyOSError::new_err(error.to_string()))?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        Ok(page.records.iter().map(|(key, record)| (text(&key[RECORDS.len()..]), text(&record.value))).collect())
+    }
+
+    /// Writes a master's record, or deletes it. Raises OSError.
+    fn publish(&self, py: Python<'_>, name: &str, value: Option<String>) -> PyResult<()> {
+        let txn = conditional(vec![(format!("{RECORDS}{name}").into(), value.map(Into::into))], Vec::new());
+        let runtime = runtime()?;
+        let written = py.detach(|| runtime.block_on(self.store.get().raw().txn(txn)));
+        written.map(drop).map_err(|error| PyOSError::new_err(error.to_string()))
+    }
+}
+
+/// Adds the class to the module.
+pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_class::<Quota>()
+}

@@ -1,0 +1,73 @@
+//! What bounds the memory of a machine: the quota of its live records, and early compaction of its history.
+
+use knarr_base::Revision;
+use knarr_base::limits::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN, SPACE_BYTES_MAX};
+
+use crate::chain::{KEY_BYTES, RECORD_BYTES};
+use crate::machine::Machine;
+use crate::types::{KeySpace, Op, StoreError, Txn};
+
+/// History gets at least this many bytes, however small the quota: some versions of the largest value.
+const HISTORY_BYTES_MIN: usize = 16 << 20;
+
+/// The limits of a store that may change while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounds {
+    /// Live bytes of a key space at which it accepts nothing that makes it larger.
+    pub live_bytes_max: usize,
+    /// Bytes of superseded versions beyond which history is compacted early.
+    pub history_bytes_max: usize,
+    /// Bytes of log after which a snapshot is taken at the latest. A start reads the log into memory.
+    pub log_bytes_max: u64,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { live_bytes_max: SPACE_BYTES_MAX, history_bytes_max: HISTORY_BYTES_MAX, log_bytes_max: u64::MAX }
+    }
+}
+
+impl Bounds {
+    /// For a store whose user enforces a quota of `bytes` itself, because it knows which writes matter most.
+    #[must_use]
+    pub fn for_quota(bytes: usize) -> Self {
+        Self {
+            live_bytes_max: usize::MAX,
+            history_bytes_max: (bytes / 4).clamp(HISTORY_BYTES_MIN, HISTORY_BYTES_MAX),
+            log_bytes_max: (bytes as u64 / 2).max(SNAPSHOT_LOG_BYTES_MIN),
+        }
+    }
+}
+
+/// What a record adds to [`Usage::live_bytes`](crate::Usage::live_bytes).
+#[must_use]
+pub fn live_bytes(key: &[u8], value: &[u8]) -> usize {
+    KEY_BYTES + key.len() + RECORD_BYTES + value.len()
+}
+
+impl Machine {
+    /// Refuses a transaction that adds a key or lengthens a value in a key space with `bytes_max` of live records. This
+    /// is checked before it is proposed, and never while an entry is applied: members may have different limits, but
+    /// the entries of the log must have the same effect on every member and at every replay.
+    ///
+    /// Errors: [`StoreError::QuotaExceeded`].
+    pub fn check_quota(&self, txn: &Txn, bytes_max: usize) -> Result<(), StoreError> {
+        let space = self.space(txn.space).read();
+        let grows = |op: &Op| match op {
+            Op::Put { key, value, .. } => space.head(key).is_none_or(|old| value.len() > old.value.len()),
+            _ => false,
+        };
+        let full = space.usage.live_bytes >= bytes_max;
+        if full && txn.then.iter().chain(&txn.otherwise).any(grows) { Err(StoreError::QuotaExceeded) } else { Ok(()) }
+    }
+
+    /// The revision up to which to compact if history has more than `bytes_max`: that drops the older half of its
+    /// changes. None also while an earlier compaction has not freed its memory yet.
+    #[must_use]
+    pub fn early_compaction(&self, space: KeySpace, bytes_max: usize) -> Option<Revision> {
+        let space = self.space(space).read();
+        let (oldest, _) = space.changes.front()?;
+        let (middle, _) = space.changes.get((space.changes.len() - 1) / 2)?;
+        (space.usage.history_bytes > bytes_max && *oldest > space.compacted).then_some(*middle)
+    }
+}
