@@ -3,7 +3,6 @@ Method: hollow hosts with the smallest quota, on the embedded store and on etcd.
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from typing import Any
 
@@ -42,8 +41,8 @@ def test_a_store_above_its_quota_restarts_takes_hosts_and_is_cleaned_up(group: G
     assert first.up().code == 0
     assert "the store is full" in first.fails("create", "configmap", "new")
 
-    token = run(KNARR, "token", "create", "--master", "-o", "json", "--data-dir", first.data_dir)
-    group.told["new"] = json.loads(token.out)["token"]
+    token = run(KNARR, "token", "create", "--master", "--data-dir", first.data_dir)
+    group.told["new"] = token.out.strip()
     joined = group.join("m2", "--master", token="new")
     assert joined.code == 0, joined
     second = group.of("m2")

@@ -4,8 +4,8 @@
 //! pass. Others may use a reserve above the quota, each [`Priority`] up to its own level:
 //!
 //! ```text
-//!   0                      quota     +1 step          +3 steps   +4 steps      a step is a 16th of the quota
-//!   |------ Ordinary --------|--Update--|-----Cleanup-----|--Masters--|
+//!   0                      quota       +1             +2          +3          +4 steps, each a 16th of the quota
+//!   |------ Ordinary --------|--Update--|--Components--|--Cleanup--|--Masters--|
 //! ```
 //!
 //! If the store is larger than all that, because the quota was lowered, the reserve begins at its size, and follows it
@@ -43,6 +43,8 @@ const OF_COMPONENTS: [&[u8]; 4] = [
     b"coordination.k8s.io/leases/kube-node-lease/",
     b"coordination.k8s.io/leases/kube-system/",
 ];
+/// A controller creates its ServiceAccount before its first write, which may be a deletion.
+const OF_CONTROLLERS: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
 
 /// How far a write that adds bytes may go into the reserve.
@@ -51,7 +53,9 @@ enum Priority {
     Ordinary,
     /// A small change of an existing object, such as its status.
     Update,
-    /// Scaling down, changes of objects that are being deleted, Nodes and Leases.
+    /// New Nodes, and the Leases of nodes and controllers.
+    Components,
+    /// Scaling down, and changes of objects that are being deleted, of Nodes and of Leases.
     Cleanup,
     /// The server's own writes, and the credentials of hosts.
     Masters,
@@ -131,9 +135,10 @@ impl Put<'_> {
             return Priority::Ordinary;
         }
         match self.old {
-            _ if is_under(&OF_COMPONENTS) => Priority::Cleanup,
+            None if is_under(&[OF_CONTROLLERS]) => Priority::Cleanup,
+            None if is_under(&OF_COMPONENTS) => Priority::Components,
             None => Priority::Ordinary,
-            Some(_) if is_under(&[LEASES]) || is_deleting(self.value) => Priority::Cleanup,
+            Some(_) if is_under(&OF_COMPONENTS) || is_under(&[LEASES]) || is_deleting(self.value) => Priority::Cleanup,
             Some(old) if scales_down(&old.value, self.value) => Priority::Cleanup,
             Some(_) => Priority::Update,
         }
@@ -278,6 +283,7 @@ impl Machinery {
         let steps = match put.priority() {
             Priority::Ordinary => return Err(full(&usage)),
             Priority::Update => 1,
+            Priority::Components => 2,
             Priority::Cleanup => 3,
             Priority::Masters => 4,
         };

@@ -13,7 +13,7 @@ from knarr.apiserver import ApiServer
 from knarr.apiserver.local import Local
 from knarr.apiserver.quota import MasterQuota
 from knarr.errors import StatusError
-from knarr.testing import Cluster
+from knarr.testing.cluster import Cluster
 from polling import eventually
 
 MIB = 1 << 20
@@ -92,11 +92,14 @@ def test_each_part_of_the_reserve_is_bounded_and_leaves_room_for_more_urgent_wri
     assert until_refused(lambda number: store.patch(MAPS, f"small-{number}", metadata=padding)).code == 503
     assert QUOTA + STEP - MIB < store.size() <= QUOTA + STEP
     assert until_refused(lambda _: store.patch(DEPLOYMENT, "web", metadata=padding, spec={"replicas": 9})).code == 503
+    until_refused(lambda number: store.create((*LEASES, "kube-system"), f"l-{number}", metadata=padding))
+    assert QUOTA + 2 * STEP - MIB < store.size() <= QUOTA + 2 * STEP
+
     store.patch(DEPLOYMENT, "web", metadata=padding, spec={"replicas": 2})
     store.patch(DEPLOYMENT, "web", "scale", spec={"replicas": 0})
     store.patch((*LEASES, "default"), "leader", metadata=padding)
-
-    until_refused(lambda number: store.create((*LEASES, "kube-system"), f"l-{number}", metadata=padding))
+    accounts = ("", "v1", "serviceaccounts", "kube-system")
+    until_refused(lambda number: store.create(accounts, f"controller-{number}", metadata=padding))
     assert QUOTA + 3 * STEP - MIB < store.size() <= QUOTA + 3 * STEP
     secrets = ("", "v1", "secrets", "kube-system")
     until_refused(lambda number: store.create(secrets, f"knarr-host-{number}", metadata=padding))

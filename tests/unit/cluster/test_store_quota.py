@@ -32,7 +32,7 @@ def test_what_is_no_usable_size_is_refused(text: str) -> None:
 
 def test_a_node_has_no_quota() -> None:
     with pytest.raises(Refusal, match="is for masters"):
-        store_quota.check(replace(MASTER, master=False, store_quota="1Gi"))
+        store_quota.check(replace(MASTER, role="node", store_quota="1Gi"))
 
 
 def cluster(used: int, is_set: bool = False) -> dict[str, Any]:
