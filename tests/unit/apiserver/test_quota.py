@@ -29,7 +29,8 @@ class Store:
 
     def __init__(self, server: ApiServer) -> None:
         self.server = server
-        self.request = Local(server.machinery.handle, server.plurals, "admin", ["system:masters"]).request
+        local = Local(server.machinery.handle, server.plurals, "admin", ["system:masters"])
+        self.request: Callable[..., Any] = local.request
 
     def set_quota(self, size: int) -> None:
         self.server.quota.own = MasterQuota(size, "m1")
@@ -44,7 +45,7 @@ class Store:
 
     def patch(self, where: tuple[str, ...], name: str, subresource: str = "", **body: Any) -> None:
         merge = "application/merge-patch+json"
-        self.request("patch", *where, name, subresource, body=body, content_type=merge)  # type: ignore[call-arg]
+        self.request("patch", *where, name, subresource, body=body, content_type=merge)
 
     def create_large(self, name: str) -> None:
         self.create(MAPS, name, data={"a": "x" * 500_000})
