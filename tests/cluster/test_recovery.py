@@ -219,7 +219,7 @@ class TestThreeMasters:
             starting = pool.submit(n4.knarr, "up", "--detach")
             all_at_once(lambda host: host.do("up", "--detach"), [m2, m3])
             m2.write("on-the-old-side")
-            assert not starting.done() and n4.knarr("status").code == 1
+            assert not starting.done() and "is of an earlier group" in n4.refuses("status")
             m1.do("up", "--detach")
         for host in (m2, m3):
             eventually(lambda host=host: "recovered or restored without this master" in host.refuses("status"))

@@ -354,10 +354,10 @@ def read_saved(path: Path) -> dict[str, Any]:
     except PermissionError:
         raise Refusal(
             f"{directory} cannot be read by this user",
-            "run as the user who owns it, or name another directory with --data-dir",
+            "run as the user who owns it",
         ) from None
     except OSError as cause:
-        raise Refusal(f"{path} cannot be read: {cause.strerror}", "name another directory with --data-dir") from None
+        raise Refusal(f"{path} cannot be read: {cause.strerror}", "check that file and its disk") from None
     except ValueError as cause:
         raise damaged(path, str(cause)) from None
     if not isinstance(values, dict):
@@ -365,7 +365,7 @@ def read_saved(path: Path) -> dict[str, Any]:
     if values.get("format", FORMAT) != FORMAT:
         raise Refusal(
             f"{directory} was written by a newer version of knarr",
-            "upgrade this version, or name another directory with --data-dir",
+            "upgrade this version",
         )
     for name, fits in SHAPES.items():
         if name in values and not fits(values[name]):

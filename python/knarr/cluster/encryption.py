@@ -129,7 +129,7 @@ def obstacle(config: Config, found: Status) -> Refusal | None:
     """What needs an administrator, if anything."""
     for each in found["masters"]:
         if each["down"]:
-            remove = f"kubectl delete node {each['name']}" if config.store else f"knarr member remove {each['name']}"
+            remove = f"knarr host remove {each['name']}"
             return Refusal(
                 f"the change to key {found['key']} is not finished: master {each['name']} is down",
                 f"start it, or remove it with `{remove}`; the change then finishes by itself",

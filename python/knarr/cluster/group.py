@@ -56,7 +56,7 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     """Remove another host, and revoke its credentials. force: also if nothing is known of it. Raises Refusal."""
     is_member = any(each["name"] == name for each in group(config)["members"])
     if name == config.node_name:
-        raise Refusal(f"{name} is this host", "run `knarr leave`, or run this command on another master")
+        raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
     if not NAME.fullmatch(name):
         raise Refusal(f"{name!r} is not the name of a host", "see `kubectl get nodes`")
     with failing_as(f"{name} cannot be removed"):
@@ -98,7 +98,9 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
         members = group(config)["members"]
         remember(config, [api_address(each["address"]) for each in members])
         if not any(each["voter"] and each["name"] != config.node_name for each in members):
-            raise Refusal("this is the only master", "to delete the cluster, use `knarr reset`")
+            raise Refusal(
+                "this is the only master", "join another master first. Only to delete the whole cluster: `knarr reset`"
+            )
         if not config.store:  # before the pods are evicted
             with failing_as("this master cannot leave"):
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from knarr.cluster import rotation_state
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.cures import JOIN_AS_MASTER
 from knarr.cluster.prepare import alone
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.rotation_state import NAMESPACE, SECRET
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 
 POLL_SECONDS = 1.0
 STOP_SECONDS_MAX = 1.0  # for a write of the server's thread; the server's stop ends a longer one
-JOIN_AGAIN = "run `knarr reset`, then join it again"
 log = logging.getLogger(__name__)
 
 
@@ -58,7 +58,7 @@ def take(config: Config, document: str) -> None:
         except ValueError as error:
             log.warning("ignoring the Secret %s/%s: %s", NAMESPACE, SECRET, error)
         except keyring.Missed as error:
-            raise MissedRotation(str(error), JOIN_AGAIN) from None
+            raise MissedRotation(str(error), JOIN_AS_MASTER) from None
         pki.ensure(config)
 
 

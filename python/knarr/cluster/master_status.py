@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
-from knarr.cluster import health, masters
+from knarr.cluster import cures, group_record, health, masters, peers
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
@@ -44,6 +44,18 @@ def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
     return Refusal(
         "; ".join(f"master {each['name']} is down: {each['problem']}" for each in down),
         f"run `knarr status` on {name}. Only if it is lost for good: `knarr host remove {name}` on another master",
+    )
+
+
+def group_problem(config: Config) -> Refusal | None:
+    """On a node: whether all masters that respond are of groups that it does not use."""
+    record = None if config.master else group_record.read(config)
+    found = peers.ask(config, masters.known(config)) if record else []
+    if record is None or not found or any(record.group.admits(each.group) for each in found):
+        return None
+    return Refusal(
+        f"no master of this node's {record.group} responds; the one at {found[0].address} is of an earlier group",
+        f"start the master that was recovered or restored last. Only if it is lost for good, {cures.JOIN_AGAIN}",
     )
 
 

@@ -56,7 +56,7 @@ def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, An
             replace(known, cluster, authority, master, given, reason, say)
             return
     if known.master != master:
-        hint = "add --master" if known.master else "leave out --master. To change its role, first run `knarr leave`"
+        hint = "add --master" if known.master else "leave out --master; see docs/cluster.md to change its role"
         raise Refusal(f"this host has already joined as a {known.role}", hint)
     if not master:
         masters.introduce(known, cluster.address, follow_group(known, cluster, authority, say))

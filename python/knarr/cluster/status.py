@@ -100,6 +100,7 @@ def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
     yield store_guard.local_problem(config)
+    yield master_status.group_problem(config)
     yield _saved_refusal(config, is_running)
     if is_running:
         yield credentials.renewable_problem(config)
