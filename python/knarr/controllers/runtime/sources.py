@@ -29,6 +29,7 @@ _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garb
 _NOT_FOLLOWED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
 _FOLLOWED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
+_LARGE_OBJECTS_PAGE: Final = 50  # each has up to 1 MiB, and a page must fit into a small master's memory
 _RECHECK_PERIOD: Final = 2.0  # seconds between two discoveries while a resource cannot be listed
 
 Reader = Callable[[list[str]], None]
@@ -50,7 +51,7 @@ class Source:
             self.dispatch,
             accept=_METADATA_ONLY.format("") if metadata_only else "application/json",
             list_accept=_METADATA_ONLY.format("List") if metadata_only else "",
-            page=_PAGE,
+            page=_LARGE_OBJECTS_PAGE if resource.group_resource in ("configmaps", "secrets") else _PAGE,
         )
 
     def read(self, subscription: int, reader: Reader) -> None:
