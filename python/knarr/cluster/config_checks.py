@@ -10,7 +10,17 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from knarr.cluster import audit, backup_settings, log_config, node_settings, registration, security, settings, stores
+from knarr.cluster import (
+    audit,
+    backup_settings,
+    log_config,
+    node_settings,
+    registration,
+    security,
+    settings,
+    store_quota,
+    stores,
+)
 from knarr.cluster.refusal import Refusal
 
 if TYPE_CHECKING:
@@ -62,6 +72,7 @@ def checked(config: Config) -> Config:
     check_node(config)
     check_volumes_dir(config)
     stores.check(config)
+    store_quota.check(config)
     security.check(config)
     audit.check(config)
     check_access(config)

@@ -7,7 +7,6 @@ the forwarder.
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 import json
 import logging
@@ -90,6 +89,8 @@ def forward(config: Config) -> _core.Forwarder:
 
 async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
     """Record the group that the forwarder uses. Returns when that has become another one."""
+    import asyncio  # the server imports this module, and needs no event loop
+
     first = None
     while True:
         if (fields := forwarder.group()) is not None:

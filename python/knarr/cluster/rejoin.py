@@ -32,7 +32,6 @@ from knarr.cluster.key_file import check_key_file
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.security import with_files_read
 from knarr.cluster.settings import SECURITY
-from knarr.cluster.supervisor import role_of
 
 Say = Callable[[str], None]
 FOR_MASTERS = (
@@ -113,7 +112,11 @@ def local_reason(known: Config) -> str:
 
 
 def store_reason(known: Config) -> str:
-    problem = None if role_of(known, "server") else store_guard.stored_problem(known)
+    """Why this master's store cannot be used; "" if it can."""
+    if any(each.ready for each in peers.ask(known, [masters.own_address(known)])):
+        return ""
+    lifecycle.end_servers(known, lambda _text: None)  # a server that keeps refusing to start locks the store
+    problem = store_guard.stored_problem(known)
     return problem.message if problem else ""
 
 

@@ -24,6 +24,7 @@ from knarr.cluster import (
     security_status,
     startup,
     store_guard,
+    store_quota,
 )
 from knarr.cluster.config import Config
 from knarr.cluster.pod_ranges import shortage
@@ -82,6 +83,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
     return (
         _process_problem(found)
         or _api_problem(found)
+        or store_quota.problem(found["cluster"])
         or _node_problem(found)
         or master_status.problem(found["masters"])
         or _silent_members(found)

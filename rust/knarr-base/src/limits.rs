@@ -51,7 +51,7 @@ pub const HISTORY_CHANGES_MAX: usize = 4 << 20;
 /// Number of superseded versions of one key that are each encoded relative to the next one, before one is stored in
 /// full. Reading the oldest one decodes at most this many, at about 5 us each.
 pub const DELTA_CHAIN_MAX: usize = 16;
-/// Bytes of all live records of a key space. Beyond this, only deletions are accepted. The index is in memory.
+/// Bytes of all live records of a key space: the largest default quota, and that of a store without a server.
 pub const SPACE_BYTES_MAX: usize = 8 << 30;
 /// Maximum number of leases in the store.
 pub const STORE_LEASES_MAX: usize = 1 << 20;

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit_status, backup_status, encryption, login_status, security_status, status
+from knarr.cluster import audit_status, backup_status, encryption, login_status, security_status, status, store_quota
 from knarr.cluster.config import load
 from knarr.cluster.group import would_hear
 from knarr.cluster.rotation_state import RETIRED
@@ -41,6 +41,7 @@ def text(found: dict[str, Any]) -> str:
         *masters(found),
         *(f"down        master {each['name']} at {each['address']}" for each in found["masters"] if each["problem"]),
         *store(found),
+        *store_quota.lines(found["cluster"]),
         *audit_status.lines(found["audit"]),
         *security_status.lines(found["security"]),
         *encryption.status_lines(found["encryption"]),
