@@ -155,7 +155,7 @@ def _process_problem(found: dict[str, Any]) -> Refusal | None:
         return Refusal(health.REJECTED, cures.JOIN_AS_MASTER if found["role"] == "master" else cures.JOIN_AGAIN)
     if down:
         hint = START if "supervisor" in down else f"see {found['dataDir']}/logs"
-        return Refusal(f"{', '.join(down)} is not running", hint)
+        return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
     return None
 
 
