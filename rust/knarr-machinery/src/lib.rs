@@ -25,6 +25,7 @@ pub mod machinery;
 mod quota;
 pub mod registry;
 pub mod request;
+mod reserve;
 pub mod status;
 mod surroundings;
 mod verbs;

@@ -14,9 +14,9 @@ use knarr_value::{Str, Value, stored};
 
 use crate::forms;
 use crate::machinery::Machinery;
-use crate::quota::Put;
 use crate::registry::KindEntry;
 use crate::request::Request;
+use crate::reserve::Put;
 use crate::status::{Resource, Status};
 use crate::write::body;
 use crate::write::meta;
