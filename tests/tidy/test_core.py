@@ -27,6 +27,7 @@ IMPORTERS = {
     "apiserver/health.py": "the gateway's health checks",
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/metrics.py": "the metrics of the store",
+    "apiserver/quota.py": "the quota of the store",
     "apiserver/server.py": "the composition of the server",
     "client/encryption_file.py": "the ids of keys",
     "apiserver/audit/__init__.py": "the start of the audit log",

@@ -19,7 +19,6 @@ from knarr.cluster.config import Config, bracketed, write_private
 if TYPE_CHECKING:
     from knarr import _core
 
-AGENT_STOP_SECONDS_MAX = 30.0
 GROUP_POLL_SECONDS = 1.0
 MEMBERS_ANNOTATION = "knarr.dev/masters"  # of the EndpointSlice: all members, also those that are down
 KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
@@ -61,16 +60,6 @@ def remember(config: Config, masters: Sequence[str], is_complete: bool = False) 
     if found != before or not config.paths.masters.exists():
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
-
-
-def introduce(config: Config, master: str, has_new_group: bool = False) -> None:
-    """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises OSError."""
-    from knarr.cluster.supervisor import role_of, supervisor_of
-
-    if has_new_group or master not in (*known(config), config.join):
-        remember(config, [master])
-        if supervisor_of(config) is not None and (agent := role_of(config, "agent")) is not None:
-            agent.end(AGENT_STOP_SECONDS_MAX)  # its successor reads the list, and finds the pods
 
 
 def forward(config: Config) -> _core.Forwarder:

@@ -35,7 +35,7 @@ KEPT_VOLUMES = ("volumes", "volume-records")  # what `knarr leave` keeps; see ag
 LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
 # what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
 FIRST_FILES = re.compile(
-    r"pki|run|store|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
+    r"pki|run|store|replaced|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
 )
 
 

@@ -32,6 +32,7 @@ from knarr.cluster.key_file import check_key_file
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.security import with_files_read
 from knarr.cluster.settings import SECURITY
+from knarr.cluster.supervisor import STOP_SECONDS_MAX, role_of, supervisor_of
 
 Say = Callable[[str], None]
 FOR_MASTERS = (
@@ -58,7 +59,7 @@ def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, An
         hint = "add --master" if known.master else "leave out --master; see docs/cluster.md to change its role"
         raise Refusal(f"this host has already joined as a {known.role}", hint)
     if not master:
-        masters.introduce(known, cluster.address, follow_group(known, cluster, authority, say))
+        introduce(known, cluster, authority, say)
     try:
         lifecycle.up_detached(startup.configure(startup.Requested(known.data_dir, dict(given), {}), say), say)
     except Refusal:
@@ -144,6 +145,15 @@ def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Ma
     if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
         return store_guard.removed().message
     return store_reason(known)
+
+
+def introduce(known: Config, cluster: Cluster, authority: str, say: Say) -> None:
+    """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises Refusal, OSError."""
+    is_new = cluster.address not in masters.known(known) and (bool(authority) or cluster.address != known.join)
+    if follow_group(known, cluster, authority, say) or is_new:
+        masters.remember(known, [cluster.address])
+        if supervisor_of(known) is not None and (agent := role_of(known, "agent")) is not None:
+            agent.end(STOP_SECONDS_MAX["agent"])  # its successor reads the list, and finds the pods
 
 
 def follow_group(known: Config, cluster: Cluster, authority: str, say: Say) -> bool:

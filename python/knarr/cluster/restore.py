@@ -33,6 +33,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import SECURITY
 from knarr.cluster.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
 from knarr.cluster.supervisor import locked, role_of
+from knarr.kits.paths import make_directory
 
 # A restored store continues at a revision that the lost one cannot have reached.
 SKIPPED_REVISIONS = 10**9
@@ -58,6 +59,7 @@ def restore(
     paths, there = config.paths, config.paths.data_dir.exists()
     make_data_dir(paths)
     fresh = not any(paths.data_dir.iterdir())
+    make_directory(paths.pki, 0o700)  # first, because it marks the directory as a cluster's
     lock, scratch = locked(config), paths.run / "restored"
     try:
         if lock is None or role_of(config, "server") is not None:

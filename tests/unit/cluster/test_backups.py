@@ -125,14 +125,25 @@ def test_a_restored_master_has_the_security_settings_unless_others_are_given(con
 
 def test_a_restore_overwrites_no_data(config: Config, tmp_path: Path) -> None:
     file = Path(backups.make(config).path)
-    with pytest.raises(Refusal, match="holds a cluster") as raised:
-        restore(file, config.paths.data_dir)
-    assert raised.value.hint.startswith("first copy the snapshot out")
     paths = restore(file, tmp_path / "new").paths
-    paths.config.unlink()
-    paths.config_copy.unlink()
-    with pytest.raises(Refusal, match="store holds data"):
+    for number, lost in enumerate(((), (paths.config, paths.config_copy)), 1):
+        for path in lost:
+            path.unlink()
+        before = {path.name: path.read_bytes() for path in paths.store.iterdir()}
         restore(file, tmp_path / "new")
+        kept = sorted(paths.replaced.iterdir())
+        assert len(kept) == number and {path.name: path.read_bytes() for path in kept[-1].glob("store/*")} == before
+        assert (kept[-1] / "pki" / "ca.key").exists()
+
+
+def test_a_damaged_snapshot_replaces_nothing(config: Config, tmp_path: Path) -> None:
+    file = Path(backups.make(config).path)
+    paths = restore(file, tmp_path / "new").paths
+    content = file.read_bytes()
+    file.write_bytes(content[: len(content) // 3])
+    with pytest.raises(Refusal):
+        restore(file, tmp_path / "new")
+    assert not paths.replaced.exists() and (paths.store / "member").exists()
 
 
 def test_a_key_on_another_mount_is_not_copied_into_the_data_directory(config: Config, tmp_path: Path) -> None:

@@ -11,7 +11,17 @@ from typing import Any
 
 import pytest
 from knarr.agent.node.pressure import THRESHOLDS
-from knarr.cluster import address, config_file, join, lifecycle, log_config, masters, node_netns, node_settings, startup
+from knarr.cluster import (
+    address,
+    config_file,
+    join_request,
+    lifecycle,
+    log_config,
+    masters,
+    node_netns,
+    node_settings,
+    startup,
+)
 from knarr.cluster.config import Config, load, resolved, settle
 from knarr.cluster.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
@@ -199,11 +209,11 @@ def test_a_joined_host_keeps_the_receivers_of_logs_until_they_are_set_to_none(ma
 
 def test_a_joining_host_may_repeat_the_clusters_receivers_but_not_name_others(machine: Machine) -> None:
     told = json.loads(json.dumps(machine.start("logs.forward: http://b").shared()))
-    assert join.shared(told, {"logs_forward": ("http://b",)}) == told
+    assert join_request.shared(told, {"logs_forward": ("http://b",)}) == told
     with pytest.raises(Refusal, match="--logs-forward is http://b in this cluster"):
-        join.shared(told, {"logs_forward": ("http://c",)})
+        join_request.shared(told, {"logs_forward": ("http://c",)})
     with pytest.raises(Refusal, match="--logs-store is none in this cluster"):  # as an older master says it
-        join.shared(join.SHARED_DEFAULTS, {"logs_store": "http://a"})
+        join_request.shared(join_request.SHARED_DEFAULTS, {"logs_store": "http://a"})
 
 
 def test_a_flag_overrides_the_file_until_that_key_is_edited(machine: Machine) -> None:

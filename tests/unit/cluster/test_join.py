@@ -99,8 +99,8 @@ def test_a_torn_command_is_refused_before_anybody_is_asked(tmp_path: Path, token
 def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     busy = of_status({"message": "no leader"}, 503)
     responses = [busy, of_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
-    monkeypatch.setattr("knarr.cluster.join.send", Mock(side_effect=responses))
+    monkeypatch.setattr("knarr.cluster.join_request.send", Mock(side_effect=responses))
     assert told("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
-    monkeypatch.setattr("knarr.cluster.join.BUSY_SECONDS_MAX", 0)
+    monkeypatch.setattr("knarr.cluster.join_request.BUSY_SECONDS_MAX", 0)
     with pytest.raises(Refusal, match="waiting for the cluster to accept this host: no leader"):
         told("https://127.0.0.1:1", "", TOKEN, {})

@@ -137,7 +137,16 @@ def test_a_refusal_of_a_key_ends_when_the_key_is_back(master: Config) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"\xff", b"[1]", b'{"roles": {}, "supervisor": 3}', b'{"server": [1]}'])
 def test_damaged_records_are_ignored(master: Config, content: bytes) -> None:
-    master.paths.run.mkdir()
-    for name in ("run/state.json", "run/refusals.json", "masters.json", "backups.json", "pki/rotation.state"):
+    for folder in (master.paths.run, master.paths.store):
+        folder.mkdir()
+    (master.paths.store / "log-00000001.seg").touch()
+    for name in (
+        "run/state.json",
+        "run/refusals.json",
+        "group.json",
+        "masters.json",
+        "backups.json",
+        "pki/rotation.state",
+    ):
         (master.paths.data_dir / name).write_bytes(content)
     assert "nothing is running" in told(master)

@@ -24,7 +24,7 @@ def test_systemd_reads_the_data_directory_unchanged(tmp_path: Path, directory: s
     file.write_text(unit.render(["/bin/true"], directory))
     done = run("systemd-analyze", "verify", "--man=no", file, SYSTEMD_LOG_LEVEL="debug")
     assert done.code == 0, done.err
-    assert f"ConditionPathExists: {directory}/config.json" in done.out
+    assert all(f"ConditionPathExists: |{directory}/config.{end}" in done.out for end in ("json", "copy"))
     assert f"RequiresMountsFor: {directory} " in done.out
     assert f"EnvironmentFile: -{directory}/proxy.env" in done.out
     assert f"--data-dir {directory}\n" in done.out.replace('"', "")
