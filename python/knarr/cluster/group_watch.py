@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import logging
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -31,8 +32,10 @@ class GroupWatch:
         self._lock = threading.Lock()
         self._refusal: Refusal | None = None
         self._threads = [
-            threading.Thread(target=self._keep_record, name="knarr-record"),
-            threading.Thread(target=self._ask_masters, name="knarr-masters", daemon=True),
+            threading.Thread(target=self._repeat, args=(self._keep_record, RECORD_SECONDS), name="knarr-record"),
+            threading.Thread(
+                target=self._repeat, args=(self._ask_masters, ASK_SECONDS), name="knarr-masters", daemon=True
+            ),
         ]
         known, cluster = group_record.read(config), server.store.members()[0]
         record = known if known is not None and known.group.id == cluster else Record(Group(cluster))
@@ -59,6 +62,13 @@ class GroupWatch:
     def raise_if_refused(self) -> None:
         if self._refusal is not None:
             raise self._refusal
+
+    def _repeat(self, check: Callable[[], None], seconds: float) -> None:
+        while not self._stop.wait(seconds):
+            try:
+                check()
+            except OSError as error:  # such as too many open files
+                log.warning("could not check this master's group", extra={"error": str(error)})
 
     def _announce(self) -> None:
         group = self._record.group
@@ -93,31 +103,33 @@ class GroupWatch:
         self._update(applied=applied, masters=listed if is_current else self._record.masters)
 
     def _keep_record(self) -> None:
-        while not self._stop.wait(RECORD_SECONDS):
-            standing = self._server.store.standing()
-            if standing["removed"]:
-                self._update(removed=True)
-                self._refuse(store_guard.removed())
-            elif lost := standing.get("lostEntry"):
-                self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
-                message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
-                self._refuse(Refusal(message, store_guard.REPLACE))
-            else:
-                self._record_progress()
-                self._check_files()
+        standing = self._server.store.standing()
+        if standing["removed"]:
+            self._update(removed=True)
+            self._refuse(store_guard.removed())
+        elif lost := standing.get("lostEntry"):
+            self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
+            message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
+            self._refuse(Refusal(message, store_guard.REPLACE))
+        else:
+            self._record_progress()
+            self._check_files()
 
     def _lock_inode(self) -> int | None:
         """The store keeps this file open, so no other file can get its number."""
         try:
             return (self._config.paths.store / "lock").stat().st_ino
-        except OSError:
+        except (FileNotFoundError, NotADirectoryError):
             return None
 
     def _check_files(self) -> None:
         """A store goes on writing to files that were deleted, and would acknowledge writes that no start finds."""
-        config, inode = self._config, self._lock_inode()
-        is_replaced = inode != self._store_inode and not (inode is None and store_guard.has_log(config))
-        if config.store or (store_guard.has_log(config) and not is_replaced) or not config.paths.group.exists():
+        config = self._config
+        if config.store or not config.paths.group.exists():  # a deleted data directory must not come back
+            return
+        # A listing may miss a segment that is being renamed, so it takes two.
+        has_log = store_guard.has_log(config) or store_guard.has_log(config)
+        if has_log and self._lock_inode() in (self._store_inode, None):
             return
         self._server.gateway.set_ready("group", False)
         if not peers.fellow_masters(config):
@@ -139,17 +151,16 @@ class GroupWatch:
             copy.unlink(missing_ok=True)
 
     def _ask_masters(self) -> None:
-        while not self._stop.wait(ASK_SECONDS):
-            record = self._record
-            fellows = list(record.others(self._config.node_name).values())
-            former = [each for each in record.former if each not in record.masters.values()]
-            for peer in peers.ask(self._config, [*fellows, *former]):
-                if peer.group is None or self._stop.is_set():
-                    continue
-                if record.group.succeeds(peer.group):
-                    self._tell(peer.address)
-                elif peer.address in fellows:
-                    self._meet(peer.group)
+        record = self._record
+        fellows = list(record.others(self._config.node_name).values())
+        former = [each for each in record.former if each not in record.masters.values()]
+        for peer in peers.ask(self._config, [*fellows, *former]):
+            if peer.group is None or self._stop.is_set():
+                continue
+            if record.group.succeeds(peer.group):
+                self._tell(peer.address)
+            elif peer.address in fellows:
+                self._meet(peer.group)
 
     def _hear_of(self, named: Any) -> None:
         if (group := group_record.group_in(named)) is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 from contextlib import suppress
 
 from knarr.cluster import backup_state, group_record, masters, peers
@@ -35,11 +36,19 @@ def is_rescued(config: Config) -> bool:
 
 def has_data(config: Config) -> bool:
     """Whether the store's directory has a log or a snapshot."""
-    return any(path.suffix in (".seg", ".snap") for path in config.paths.store.glob("*"))
+    return any(name.endswith((".seg", ".snap")) for name in _store_files(config))
 
 
 def has_log(config: Config) -> bool:
-    return any(config.paths.store.glob("log-*.seg"))
+    return any(name.endswith(".seg") for name in _store_files(config))
+
+
+def _store_files(config: Config) -> list[str]:
+    """Raises OSError for a directory that cannot be read, which is no proof of a loss."""
+    try:
+        return os.listdir(config.paths.store)
+    except (FileNotFoundError, NotADirectoryError):
+        return []
 
 
 def local_problem(config: Config) -> Refusal | None:
@@ -56,8 +65,10 @@ def local_problem(config: Config) -> Refusal | None:
     if record is None:  # a directory of an earlier release, or one that has lost its record too
         has_served = paths.agent.exists() or (paths.masters.exists() and not paths.invitation.exists())
         is_lost = has_served and not has_log(config)
-    else:
-        is_lost = record.member != 0 and not has_data(config)
+    elif record.member:
+        is_lost = not has_data(config)
+    else:  # a master that has only just joined has no store yet, and so no label
+        is_lost = (paths.store / group_record.LABEL).exists() and not has_log(config)
     if is_lost:
         what = "its files log-*.seg are" if paths.store.exists() else "it is"
         return Refusal(f"this master has lost its data in {paths.store}: {what} missing", cure(config))
