@@ -61,7 +61,7 @@ pub async fn ask_all(tls: &Arc<ClientConfig>, masters: &[SocketAddr], limit: Dur
         let asked = async { Probe::dial(tls.clone(), *master).await?.ask().await };
         tokio::time::timeout(limit, asked).await.ok()?
     };
-    futures_util::future::join_all(masters.iter().map(|master| ask(master))).await
+    futures_util::future::join_all(masters.iter().map(ask)).await
 }
 
 /// A connection for these requests.
