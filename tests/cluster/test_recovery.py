@@ -147,6 +147,8 @@ class TestThreeMasters:
         (m1.data_dir / "store").rename(tmp_path / "store")
         assert re.search("has lost its data.*\nhint: .*knarr join", m1.refuses("up", "--detach"))
         assert "has lost its data" in m1.refuses("status")
+        for_nodes = m2.do("token", "create", "--print-join-command").split()[1:]
+        assert "add --master" in m1.refuses(*for_nodes)
         assert "are kept in" in m1.join_again(m2)
         assert_healthy(hosts)
 
@@ -305,6 +307,25 @@ class TestOneMaster:
         assert "knarr join" in copy.refuses("status")
         copy.join_again(m1, "A node's certificates are damaged, expired or rejected")
         assert copy.do("status") and copy.rows.read_text() == "n2"
+
+
+def test_a_host_joins_no_other_cluster_and_an_old_master_stops_after_a_restore_elsewhere(tmp_path: Path) -> None:
+    with cluster_of(tmp_path / "a", 70, "m1") as (old,), cluster_of(tmp_path / "b", 71, "m2") as (other,):
+        other.do("down")
+        (other.data_dir / "pki" / "ca.crt").unlink()
+        command = old.do("token", "create", "--master", "--print-join-command").split()[1:]
+        assert "belongs to another cluster" in other.refuses(*command)
+        other.kubeconfig.unlink()
+        assert "belongs to another cluster" in other.refuses(*command)
+
+        old.do("snapshot", "save", tmp_path / "backup")
+        old.do("down")
+        new = dataclasses.replace(other, data_dir=other.data_dir.with_name("new"))
+        host = ("--node-name", "m3", "--node-ip", new.address, "--port", str(new.port), "--runtime", "hollow")
+        new.do("snapshot", "restore", tmp_path / "backup", *host)
+        new.do("up", "--detach")
+        old.up()
+        eventually(lambda: "recovered or restored without this master" in old.refuses("status"))
 
 
 JOIN_FLAGS = {"SERVER": "server", "TOKEN": "token", "HASH": "ca-hash"}

@@ -213,7 +213,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> N
     local.records.mkdir(0o700, exist_ok=True)  # it marks the directory as knarr's
     _delete_kubeconfig(config)
     _delete_entries(data_dir, keep=(local.default.name, local.records.name))
-    _say_list(say, f"{data_dir} deleted, except for these volumes:", map(describe, kept))
+    _say_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
     say(
         f"`knarr join` with this data directory and the node name {config.node_name} uses them again;"
         " `knarr reset` deletes those in the data directory"

@@ -191,4 +191,6 @@ def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
     if config.master and record is not None:
         group_record.write(config, dataclasses.replace(record, masters=record.masters | listed))
     remember(config, list(listed.values()))
+    if not config.master:
+        config = dataclasses.replace(config, join=next(iter(listed.values())))
     lifecycle.up_detached(startup.with_current_address(config, say), say)

@@ -41,7 +41,10 @@ BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a nod
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in SHARED}  # an older master does not send the settings that it lacks
 Say = Callable[[str], None]
 NO_RESPONSE = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
-ANOTHER = "on a master, run `knarr token create --print-join-command`, and use the command that it prints"
+ANOTHER = (
+    "on a master, run `knarr token create --print-join-command`, with --master for a master,"
+    " and use the command that it prints"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,6 +240,8 @@ HINTS = {
     400: "name an address that the masters can reach with --node-ip; `knarr check` shows a closed firewall",
     409: "use a different name and address, with --node-name and --node-ip",
     422: "choose another --node-name or --node-ip",
+    503: "see `knarr status` on that master",
+    504: "see `knarr status` on that master",
     404: "the master runs an older version of knarr: upgrade it first",
 }
 

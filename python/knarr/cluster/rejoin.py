@@ -6,14 +6,16 @@ from __future__ import annotations
 import dataclasses
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
-from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.cluster import group_record, lifecycle, masters, peers, replaced, rotation_state, startup, store_guard
 from knarr.cluster.config import Config, settle, with_defaults
 from knarr.cluster.config_checks import checked
 from knarr.cluster.credentials import certificate_problem
+from knarr.cluster.cures import JOIN_AS_MASTER
 from knarr.cluster.group import MEMBERS, original_address
 from knarr.cluster.group_record import Record
 from knarr.cluster.health import call_at, send
@@ -47,11 +49,11 @@ def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, An
     try:
         authority = trusted(cluster.url, cluster.ca_hash)
     except Refusal:
-        if not has_authority(known, cluster.ca_hash) or local_reason(known):
+        if not authority_with(trusted_before(known), cluster.ca_hash) or local_reason(known):
             raise
         authority = ""  # a provisioning script repeats its command, and that master may be gone
     if authority:
-        require_same_cluster(known, cluster)
+        require_same_cluster(known, cluster, authority)
         if reason := reason_to_replace(known, cluster, authority, given):
             replace(known, cluster, authority, master, given, reason, say)
             return
@@ -69,37 +71,42 @@ def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, An
         replace(known, cluster, authority, master, given, reason, say)
 
 
-def has_authority(config: Config, ca_hash: str) -> bool:
-    try:
-        return bool(authority_with((config.paths.pki / "ca.crt").read_text(), ca_hash))
-    except (OSError, ValueError):
-        return False
-
-
-def require_same_cluster(known: Config, cluster: Cluster) -> None:
-    """A host that has lost its CA's certificate has to believe the command. Raises Refusal."""
-    from knarr.cluster.authorities import read_certificate
-
-    path = known.paths.pki / "ca.crt"
-    try:
-        read_certificate(path)
-    except (OSError, Refusal):
+def require_same_cluster(known: Config, cluster: Cluster, authority: str) -> None:
+    """Raises Refusal."""
+    if is_same_cluster(known, cluster, authority):
         return
-    if has_authority(known, cluster.ca_hash):
-        return
+    hint = "check that this is the right host and command, or name another directory with --data-dir"
+    if not trusted_before(known):
+        hint = f"if it is this host's cluster after all, copy pki/ca.crt from a master. Otherwise {hint}"
+    elif rotation_state.own(known.paths.pki) is not None:
+        hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Or {hint}"
+    raise Refusal(f"{known.data_dir} belongs to another cluster", hint)
+
+
+def is_same_cluster(known: Config, cluster: Cluster, authority: str) -> bool:
+    if not (bundle := trusted_before(known)):  # only the group is left to go by
+        record, named = group_record.read(known), peers.ask(known, [cluster.address], authority.encode())
+        return record is None or all(record.group.admits(each.group) for each in named)
+    if authority_with(bundle, cluster.ca_hash):
+        return True
     try:  # the server's chain leads back to every CA that its cluster had lately
-        send(
-            Connection((cluster.url,), path.read_bytes()),
-            lambda http: http.request("GET", "/ca.crt"),
-            RESPONSE_SECONDS_MAX,
-        )
-    except ConfigError:
-        return
+        connection = Connection((cluster.url,), bundle.encode())
+        send(connection, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
     except ConnectionFailed:
-        hint = "check that this is the right host and command, or name another directory with --data-dir"
-        if rotation_state.own(known.paths.pki) is not None:
-            hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Or {hint}"
-        raise Refusal(f"{known.data_dir} belongs to another cluster", hint) from None
+        return False
+    return True
+
+
+def trusted_before(known: Config) -> str:
+    """This host's CAs (PEM), from their file or else from its kubeconfig; "" if both are lost."""
+    from cryptography.x509 import load_pem_x509_certificates
+
+    for read in ((known.paths.pki / "ca.crt").read_bytes, lambda: load_kubeconfig(known.paths.admin_kubeconfig).ca):
+        with suppress(OSError, ValueError, ConfigError):
+            bundle = read() or b""
+            load_pem_x509_certificates(bundle)
+            return bundle.decode()
+    return ""
 
 
 def local_reason(known: Config) -> str:
@@ -179,6 +186,9 @@ def replace(
     known: Config, cluster: Cluster, authority: str, master: bool, given: Mapping[str, Any], reason: str, say: Say
 ) -> None:
     """Join anew, then start. Nothing is replaced before the cluster has accepted this host. Raises Refusal."""
+    if known.master and not master and given.get("master") is not False:
+        hint = f"add --master: {JOIN_AS_MASTER}. To make it a node instead, add --no-master"
+        raise Refusal("this host is a master, and this command is for nodes", hint)
     say(f"joining anew, because {reason}")
     config = startup.with_current_address(new_settings(known, cluster, master, given), say)
     lifecycle.end_servers(known, say)  # the cluster does not replace a host that is alive
@@ -193,7 +203,7 @@ def replace(
         say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
     known.paths.masters.unlink(missing_ok=True)
     save(config, files)
-    say(f"joined {cluster.url} again as {config.node_name}")
+    say(f"joined {cluster.url} again as {config.node_name}, a {config.role}")
     lifecycle.up_detached(config, say)
 
 

@@ -66,7 +66,9 @@ def restore(
             raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
         former = peers.fellow_masters(before) if before else []
         found = refuse_beside_working_masters(config, before is not None, contents, former, say)
-        record = group_record.read(before or config)
+        record, known = group_record.read(before or config), contents.about.get("masters", [])
+        if not any(each.ready for each in found):  # otherwise this is a copy
+            former = [*former, *known]
         new_id = unpack(config, file, identities, contents, scratch)
         earlier = (group_record.group_in(contents.about.get("group")), record.latest if record else None)
         group = group_record.successor(new_id, *earlier, *(each.group for each in found))
@@ -87,7 +89,9 @@ def restore(
         if lock is not None:
             shutil.rmtree(scratch, ignore_errors=True)
             os.close(lock)
-    known, taken = contents.about.get("masters", []), contents.about["taken"]
+    taken = contents.about["taken"]
+    if others := sorted(set(former) - {masters.own_address(config)}):
+        say(f"the old masters at {', '.join(others)} stop when they meet this one")
     if known and masters.own_address(config) not in (*known, record.address if record else ""):
         say(f"warning: existing nodes look for a master at {', '.join(known)}; see docs/recovery.md")
     say(f"changes to API objects after {taken} are lost; volumes stay as they are")

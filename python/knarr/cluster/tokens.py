@@ -23,7 +23,7 @@ from knarr.cluster.refusal import Refusal
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
-ON_A_MASTER = "run it on a master"
+ON_A_MASTER = "run it on a master that works; see `knarr status`"
 MASTERS = "system:bootstrappers:knarr:masters"
 TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
 LETTERS = string.ascii_lowercase + string.digits
