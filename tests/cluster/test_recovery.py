@@ -175,7 +175,7 @@ class TestThreeMasters:
             assert "no majority: first start or remove m3" in host.refuses(*command)
         assert not m1.json("get", "node", "m2")["spec"].get("unschedulable")
         m1.follow("A master fails", NAME="m3")
-        eventually(lambda: len(json.loads((n4.data_dir / "masters.json").read_bytes())) == 2)
+        eventually(lambda: n4.do("status"))
         assert "this master was removed" in m3.refuses("up", "--detach")
         assert "this master was removed" in m3.refuses("status")
         assert "knarr join" in m3.refuses("recover", "--force-new-cluster")

@@ -14,7 +14,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import address, deletion, group_record, lifecycle, startup, store_guard
 from knarr.cluster.config import Config, bracketed
 from knarr.cluster.health import call, failing_as, with_master
-from knarr.cluster.masters import api_address, remember
+from knarr.cluster.masters import api_address, known, remember
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.registration import CONTROL_PLANE
 from knarr.cluster.rotation_state import value_in
@@ -186,11 +186,14 @@ def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
     config = startup.with_current_address(config, say) if config.master else config
     lifecycle.end_servers(config, say)
     record = group_record.read(config)  # the server has written it once more
-    ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
-    listed = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
-    if config.master and record is not None:
-        group_record.write(config, dataclasses.replace(record, masters=record.masters | listed))
-    remember(config, list(listed.values()))
-    if not config.master:
-        config = dataclasses.replace(config, join=next(iter(listed.values())))
+    if config.master:
+        ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
+        by_name = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
+        if record is not None:
+            group_record.write(config, dataclasses.replace(record, masters=record.masters | by_name))
+        remember(config, list(by_name.values()))
+    else:  # a node does not know the masters by name; they usually share one port
+        known_ports = dict.fromkeys(each.rpartition(":")[2] for each in known(config))
+        listed = remember(config, [f"{bracketed(ip)}:{port}" for ip in moved.values() for port in known_ports])
+        config = dataclasses.replace(config, join=listed[0])
     lifecycle.up_detached(startup.with_current_address(config, say), say)

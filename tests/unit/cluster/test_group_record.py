@@ -1,0 +1,61 @@
+"""Goal: a host never takes an earlier group for its own, whichever of its files is lost or rolled back, and forgets
+removed masters. Method: data directories without a server."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from knarr.cluster import group_record, masters, store_guard
+from knarr.cluster.config import Config
+from knarr.cluster.group_record import Group, Record, successor
+
+FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
+
+
+@pytest.fixture
+def master(tmp_path: Path) -> Config:
+    config = Config(str(tmp_path), "m1", "127.0.0.1")
+    config.paths.store.mkdir()
+    (config.paths.store / "log-00000001.seg").touch()
+    return config
+
+
+def test_a_successor_is_later_whatever_the_clock_says() -> None:
+    from_the_future = Group("03", 4, 2**40)
+    made = successor("04", FIRST, from_the_future, None)
+    assert made.recoveries == 5 and made.succeeds(from_the_future) and not made.admits(from_the_future)
+
+
+def test_a_master_of_an_earlier_release_is_used_only_until_the_first_recovery() -> None:
+    assert FIRST.admits(None) and not SECOND.admits(None) and not FIRST.admits(Group("other"))
+
+
+@pytest.mark.parametrize("record", [None, Record(FIRST, member=2, applied=900)])
+def test_a_lost_or_earlier_record_is_made_again_from_the_label(master: Config, record: Record | None) -> None:
+    group_record.write_label(master.paths.store, SECOND)
+    if record is not None:
+        group_record.write(master, record)
+    assert group_record.read(master) == Record(SECOND) and store_guard.local_problem(master) is None
+    (master.paths.store / "log-00000001.seg").unlink()
+    assert "has lost its data" in store_guard.local_problem(master).message
+
+
+def test_a_store_of_an_earlier_group_does_not_change_the_record(master: Config) -> None:
+    group_record.write_label(master.paths.store, FIRST)
+    group_record.write(master, Record(SECOND, member=1, applied=7))
+    assert store_guard.checkpoint(master) == (2, 1, 7)
+
+
+def test_a_directory_of_an_earlier_release_is_not_started_without_its_log(master: Config) -> None:
+    masters.remember(master, ["127.0.0.1:6443"])
+    assert store_guard.local_problem(master) is None
+    (master.paths.store / "log-00000001.seg").unlink()
+    assert "snapshot restore" in store_guard.local_problem(master).hint
+
+
+def test_only_a_complete_list_makes_a_host_forget_masters(master: Config) -> None:
+    one, two, three = (f"10.0.0.{number}:6443" for number in (1, 2, 3))
+    masters.remember(master, [one, two, three], is_complete=True)
+    assert masters.remember(master, [two]) == [two, one, three]
+    assert masters.remember(master, [one, two], is_complete=True) == [one, two]
