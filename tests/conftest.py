@@ -31,6 +31,7 @@ hypothesis.settings.register_profile(
 hypothesis.settings.load_profile("untimed")
 
 LONGEST = (
+    "cluster/test_recovery.py",
     "clients/test_own_kubectl.py",
     "clients/test_kubectl_pods.py",
     "cluster/test_lifecycle.py",

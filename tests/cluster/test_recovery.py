@@ -157,12 +157,17 @@ class TestThreeMasters:
         m3.do("down")
         shutil.copytree(m3.data_dir, tmp_path / "earlier", ignore=shutil.ignore_patterns("*.sock"))
         m3.do("up", "--detach")  # another master leads now, and learns how far this one comes
+        term = m1.status()["cluster"]["standing"]["term"]
         m3.write("later")
         m3.do("down")
         put_back(tmp_path / "earlier", m3.data_dir)
-        assert re.search("rolled back.*\nhint: .*knarr join", m3.refuses("up", "--detach"))
-        assert "rolled back" in m3.refuses("status")
-        m3.join_again(m1)
+        started = m3.knarr("up", "--detach")
+        if started.code == 0:  # only a new leader does not know that, and lets it catch up
+            assert m1.status()["cluster"]["standing"]["term"] > term
+        else:
+            assert re.search("rolled back.*\nhint: .*knarr join", started.err)
+            assert "rolled back" in m3.refuses("status")
+            m3.join_again(m1)
         assert_healthy(hosts)
         assert m3.has("later")
 
