@@ -40,8 +40,8 @@ VOLUMES = "knarr.dev/volumes"
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 LEASE_NAMESPACE = "kube-node-lease"
-JOINED_FROM = "knarr.dev/address"
-"""The annotation of a Lease with the address of the host that was given the name."""
+HOLDER_ADDRESS = "knarr.dev/address"
+"""The annotation of a Lease with the address of the host that has the name."""
 LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
@@ -387,7 +387,7 @@ class NodeStatus:
                 lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
             except NotFound:
                 return ""
-            has_just_joined = is_starting and (lease["metadata"].get("annotations") or {}).get(JOINED_FROM) == own
+            has_just_joined = is_starting and (lease["metadata"].get("annotations") or {}).get(HOLDER_ADDRESS) == own
             return "" if has_just_joined else str((lease.get("spec") or {}).get("renewTime") or "")
 
         async with self._may_renew:
@@ -507,6 +507,8 @@ class NodeStatus:
                 return
         # a Lease that was created when this host joined has no owner yet
         metadata = {"ownerReferences": [owner], **self._lease["metadata"]}
+        if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
+            metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
         metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
         body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
         self._lease = await self._client.update(LEASES, name, body, LEASE_NAMESPACE)
