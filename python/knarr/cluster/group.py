@@ -168,8 +168,9 @@ def original_address(config: Config) -> str:
         node, lease = (found(config, path + config.node_name, others=True) for path in (NODES, LEASES))
     except (ApiError, Refusal):
         return ""
-    other = foreign_address(node, "")
-    return other if other and not address.is_local(other) and renewed(lease) else ""
+    # A copy that has never started still has the original's address in its settings.
+    other = foreign_address(node, config.node_ip if address.is_local(config.node_ip) else "")
+    return other if renewed(lease) else ""
 
 
 def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
