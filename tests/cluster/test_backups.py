@@ -67,7 +67,7 @@ def test_a_master_backs_up_reports_a_full_disk_and_is_restored(tmp_path: Path, d
         shell("knarr reset --yes")
 
         (tmp_path / "config.yaml").write_text(config)
-        [restore] = manual.blocks("recovery.md", "sh")
+        [restore] = (each for each in manual.blocks("recovery.md", "sh") if "$BACKUP" in each)
         shell(restore.replace("# for an encrypted one, add", ""), BACKUP="saved")
         assert made.http("GET", f"{SECRET}/s")[1]["data"] == {"a": "Yg=="}
         assert made.http("GET", f"{CONFIG_MAPS}/later")[0] == 404

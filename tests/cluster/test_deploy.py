@@ -286,7 +286,7 @@ def test_down_where_nothing_was_built_or_runs(bare: Path, tmp_path: Path) -> Non
     (bare / "bin" / "knarr").rename(bare / ".venv" / "bin" / "knarr")
     done = script(bare, "down.sh", DATA_DIR=str(tmp_path / "none"))
     assert done.code == 0 and f"no cluster in {tmp_path / 'none'}" in done.err
-    program(bare, "knarr", 'echo "error: $4 cannot be read by this user" >&2; exit 1')
+    program(bare, "knarr", 'echo "error: $5 cannot be read by this user" >&2; exit 1')
     (bare / "bin" / "knarr").rename(bare / ".venv" / "bin" / "knarr")
     done = script(bare, "down.sh", DATA_DIR=str(tmp_path / "none"))
     assert done.code == 1 and done.err == f"error: {tmp_path / 'none'} cannot be read by this user\n"
