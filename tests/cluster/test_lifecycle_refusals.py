@@ -194,7 +194,7 @@ def test_a_data_dir_that_this_user_cannot_read(tmp_path: Path, monkeypatch: pyte
     with pytest.raises(Refusal) as raised:
         load(str(tmp_path))
     assert raised.value.message == f"{tmp_path} cannot be read by this user"
-    assert raised.value.hint == "run as the user who owns it, or name another directory with --data-dir"
+    assert raised.value.hint == "run as the user who owns it"
 
 
 def test_a_data_dir_of_another_user(tmp_path: Path) -> None:
