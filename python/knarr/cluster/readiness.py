@@ -36,7 +36,8 @@ def await_ready(
 
     def wait(what: str, pending: Callable[[], str]) -> None:
         def cause() -> str:
-            if announced():  # from then on, the supervisor retries a role that refuses to start
+            # Once all roles have served, the supervisor does not end when one refuses to start, but retries it.
+            if announced() and read_state(config).get("announced"):
                 for refusal in saved_refusals(config).values():
                     raise refusal
             return pending()

@@ -357,6 +357,7 @@ class Supervisor:
             self.renews_when_ready, self.renewal_at = False, time.monotonic()
         if not self.announced:
             self.announced = True
+            self.save_state()
             self.on_ready()
 
     def milliseconds_to_next(self) -> float:
@@ -474,6 +475,7 @@ class Supervisor:
         me = Process.of(os.getpid())
         state = {
             "supervisor": me.to_json() if me else None,
+            "announced": self.announced,
             "config": fingerprint(self.config),
             "server": self.config.server_url,
             "roles": {
