@@ -501,12 +501,12 @@ class NodeStatus:
             try:
                 self._lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
             except NotFound:
-                metadata = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
-                body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec}
+                new = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
+                body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": new, "spec": spec}
                 self._lease = await self._client.create(LEASES, body, LEASE_NAMESPACE)
                 return
         # a Lease that was created when this host joined has no owner yet
-        metadata = {"ownerReferences": [owner], **self._lease["metadata"]}
+        metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
         if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
             metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
         metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
