@@ -5,11 +5,23 @@
 
 use std::sync::Arc;
 
-use knarr_base::{Disk, Rng};
+use knarr_base::{Disk, MemberId, Rng};
 use knarr_raft::{Group, Identity, Snapshot, SnapshotWriter, identity, snapshot};
 use knarr_store::{Machine, one_by_one};
 
 use crate::replica::{OpenError, restore};
+
+/// Far more ids than a cluster uses up by replacing members.
+const MEMBER_IDS_MAX: u64 = 1 << 16;
+
+/// The founder, with the ids of the old group's members used up. The state remembers each member's last proposal, and
+/// would drop those of a new member with the same id as repetitions.
+fn with_old_ids_reserved(founder: &Identity, machine: &Machine) -> Identity {
+    let mut founder = founder.clone();
+    let highest = (1..MEMBER_IDS_MAX).rev().map(MemberId).find(|id| machine.incarnation(*id) > 0);
+    founder.founders.last = founder.founders.last.max(highest.unwrap_or_default());
+    founder
+}
 
 /// Makes the directory, which contains a member, the only member of a new group, `founder`. Every entry in its log
 /// counts, committed or not, because a write that was acknowledged by the lost majority may be known here only as
@@ -32,6 +44,7 @@ pub fn recover(
         last = (entry.index, entry.term);
         machine.apply(entry.index, entry.term, entry.data).map_err(OpenError::Malformed)?;
     }
+    let founder = &with_old_ids_reserved(founder, &machine);
     let snapshot = Snapshot { index: last.0, term: last.1, membership: founder.founders.clone() };
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     if last.0.0 > 0 {
@@ -51,6 +64,7 @@ pub fn found(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> R
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     let (old, pages) = snapshot::read_file(disk, name)?;
     let machine = restore(&pages, old.index, one_by_one).map_err(OpenError::Malformed)?;
+    let founder = &with_old_ids_reserved(founder, &machine);
     let snapshot = Snapshot { membership: founder.founders.clone(), ..old };
     let mut writer = SnapshotWriter::new(disk, &snapshot).map_err(failed)?;
     if skipped == 0 {
