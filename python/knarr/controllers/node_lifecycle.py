@@ -40,7 +40,10 @@ _BY_CONDITION: Final = {
     "NetworkUnavailable": "node.kubernetes.io/network-unavailable",
 }
 _UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
-_OURS: Final = {_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values()}
+_EVICTING: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
+_OURS: Final = _EVICTING | {
+    (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values())
+}
 
 
 class Node(NamedTuple):
@@ -157,7 +160,7 @@ def _wait(views: Views, node: Node, now: datetime) -> float:
         zones.look(states, rates(views.settings), now)
     if zones.stopped:
         return float("inf")
-    told = any(t["key"] in (_NOT_READY, _UNREACHABLE) and t["effect"] == "NoExecute" for t in node.taints or ())
+    told = any((taint["key"], taint["effect"]) in _EVICTING for taint in node.taints or ())
     return 0.0 if told else zones.wait(_zone(node), now)
 
 
@@ -226,7 +229,7 @@ def _unknown(conditions: list[Object], now: datetime) -> list[Object]:
 
 
 def _taints(node: Node, conditions: list[Object], now: datetime, *, leave: bool) -> list[Object] | None:
-    """The correct taints of the node; None if it already has them. Only this controller's keys change. leave: if the
+    """The correct taints of the node; None if it already has them. Only this controller's own change. leave: if the
     node is not ready, its pods must leave."""
     wanted: dict[tuple[str, str], Object] = {}
 
@@ -248,9 +251,8 @@ def _taints(node: Node, conditions: list[Object], now: datetime, *, leave: bool)
     after: list[Object] = []
     for taint in before:
         place = (taint["key"], taint["effect"])
-        ours = taint["key"] in _OURS and taint["effect"] in ("NoSchedule", "NoExecute")
         # A node registers with not-ready:NoSchedule before it has any condition.
-        if not ours or wanted.pop(place, None) is not None or (state is None and taint["key"] == _NOT_READY):
+        if place not in _OURS or wanted.pop(place, None) is not None or (state is None and taint["key"] == _NOT_READY):
             after.append(taint)
     for taint in wanted.values():
         after.append(taint | {"timeAdded": format_time(now)})

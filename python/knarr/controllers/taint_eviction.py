@@ -1,7 +1,7 @@
 """Taint eviction: deletes pods that do not tolerate the NoExecute taints of their node, or only for a limited time.
 
     no toleration for one of the taints  -> at once
-    tolerationSeconds                    -> the shortest of them after the newest taint was added
+    tolerationSeconds                    -> the shortest of them; other taints or tolerations never postpone that time
     the taints go before that            -> the pod stays
 
 The time counts only while this controller sees the pod and the taint, not while the cluster is switched off.
@@ -11,13 +11,15 @@ Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.controllers._disruption.target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import NODES, PODS, format_time, parse_time, split
+from knarr.controllers.runtime.objects import NODES, PODS, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 from knarr.pods import Placement
@@ -38,6 +40,7 @@ class Pod(NamedTuple):
     name: str
     uid: str
     revision: int
+    generation: Annotated[int | None, "metadata.generation"]
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     tolerations: Annotated[list[dict[str, Any]] | None, "spec.tolerations"]
@@ -50,21 +53,20 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]
-    waiting: dict[str, datetime] = views.memory.pop(key, {})  # since when pods wait for their eviction, by uid
+    waiting: dict[str, float] = views.memory.pop(key, {})  # when pods must leave, by uid, as POSIX times
     if not taints and not waiting:
         return plan
-    leaving: dict[str, datetime] = {}
+    leaving: dict[str, float] = {}
     for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
         if pod.deleted is not None:
             continue
-        seen = waiting.get(pod.uid, now)
-        left = seconds_tolerated(pod.tolerations or [], taints, now, seen) if taints else None
-        if left is None:
+        tolerated = seconds_tolerated(pod.tolerations or [], taints)
+        if tolerated is None:
             if pod.uid in waiting:
                 plan.events.append(_event(pod, f"Cancelling deletion of Pod {pod.namespace}/{pod.name}"))
             continue
-        leaving[pod.uid] = seen
-        if left > 0:
+        leaving[pod.uid] = min(now.timestamp() + tolerated, waiting.get(pod.uid, math.inf))
+        if (left := leaving[pod.uid] - now.timestamp()) > 0:
             plan.requeue_after = min(plan.requeue_after or left, left)
         else:
             plan.writes += _evict(pod, now)
@@ -75,13 +77,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 def _evict(pod: Pod, now: datetime) -> list[Write]:
     """Write the reason into the pod's status, then delete the pod."""
-    target = {
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": _REASON,
-        "message": "Taint manager: deleting due to NoExecute taint",
-        "lastTransitionTime": format_time(now),
-    }
+    target = disruption_target(pod, "True", _REASON, "Taint manager: deleting due to NoExecute taint", now)
     where = (PODS, pod.namespace, pod.name)
     status = {"status": {"conditions": [target]}}
     event = _event(pod, f"Marking for deletion Pod {pod.namespace}/{pod.name}")
@@ -96,11 +92,9 @@ def _event(pod: Pod, message: str) -> Event:
     return Event(reference(PODS, pod.namespace, pod.name, pod.uid), "TaintManagerEviction", message)
 
 
-def seconds_tolerated(
-    tolerations: list[Object], taints: list[Object], now: datetime, seen: datetime | None = None
-) -> float | None:
-    """How long a pod may still stay: None for forever, 0 or less for not at all. For each taint, the first toleration
-    that matches counts. seen: the time starts no earlier than this."""
+def seconds_tolerated(tolerations: list[Object], taints: list[Object]) -> float | None:
+    """How long a pod may stay: None for forever, 0 for not at all. For each taint, the first toleration that matches
+    counts."""
     limits: list[float] = []
     for taint in taints:
         matching = (one for one in tolerations if Placement({"tolerations": [one]}).tolerates([taint], taint["effect"]))
@@ -108,10 +102,7 @@ def seconds_tolerated(
             return 0.0
         if first.get("tolerationSeconds") is not None:
             limits.append(max(0.0, first["tolerationSeconds"]))
-    if not limits:
-        return None
-    starts = [time for time in (seen, *(parse_time(taint.get("timeAdded")) for taint in taints)) if time]
-    return min(limits) - (now - max(starts, default=now)).total_seconds()
+    return min(limits, default=None)
 
 
 CONTROLLER = Controller(

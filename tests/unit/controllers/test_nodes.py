@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 from knarr.controllers import node_lifecycle, taint_eviction
 from knarr.controllers._node.zones import Rates, Zones
-from knarr.controllers.runtime.objects import NODES, PODS
+from knarr.controllers.runtime.objects import NODES, PODS, format_time
 from knarr.controllers.runtime.plan import Write
 from support import START, Refused, World
 
 UNREACHABLE = "node.kubernetes.io/unreachable"
+NOT_READY = "node.kubernetes.io/not-ready"
 FOR_A_WHILE = {"key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}
 
 
@@ -180,7 +181,8 @@ def test_the_rates_of_a_zone(unwell: int, ready: int, seconds: float | None) -> 
     ("toleration", "seconds"),
     [
         ({"operator": "Exists"}, None),
-        ({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}, 20.0),
+        ({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}, 30.0),
+        ({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": -1}, 0.0),
         ({"key": "k", "value": "v"}, None),
         ({"key": "k", "value": "w"}, 0.0),
         ({"key": "other", "operator": "Exists"}, 0.0),
@@ -189,11 +191,10 @@ def test_the_rates_of_a_zone(unwell: int, ready: int, seconds: float | None) -> 
 )
 def test_tolerations(toleration: dict[str, Any], seconds: float | None) -> None:
     taint = {"key": "k", "value": "v", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}
-    now = START + timedelta(seconds=10)
-    assert taint_eviction.seconds_tolerated([toleration], [taint], now) == seconds
+    assert taint_eviction.seconds_tolerated([toleration], [taint]) == seconds
 
 
-@pytest.mark.parametrize("added", [{"timeAdded": "2020-01-01T00:00:00Z"}, {}])
+@pytest.mark.parametrize("added", [{"timeAdded": "2020-01-01T00:00:00Z"}, {"timeAdded": "2040-01-01T00:00:00Z"}, {}])
 def test_tolerated_time_starts_when_the_controller_sees_the_taint(added: dict[str, str]) -> None:
     w = World(taint_eviction.CONTROLLER)
     taint = {"key": UNREACHABLE, "effect": "NoExecute", **added}
@@ -233,3 +234,49 @@ def test_the_pods_of_a_node_that_has_not_reported_yet_stay_ready_for_its_grace_p
     for seconds, ready in ((30, "True"), (60, "False")):
         nodes.go(seconds)
         assert nodes.world.of(PODS)[0]["status"]["conditions"][0]["status"] == ready
+
+
+def report(nodes: Nodes, name: str, state: str) -> None:
+    """The node's own report of its condition Ready."""
+    ready = {"type": "Ready", "status": state, "lastHeartbeatTime": format_time(nodes.world.now)}
+    nodes.world.put(NODES, nodes.world.objects[NODES, "", name] | {"status": {"conditions": [ready]}})
+
+
+def test_pods_leave_a_node_that_changes_between_not_ready_and_unreachable() -> None:
+    nodes = Nodes({"a": "z", "b": "z"})
+    put_pod(nodes, "moves", "a", FOR_A_WHILE, FOR_A_WHILE | {"key": NOT_READY})
+    nodes.dead = {"a"}
+    for _ in range(3):
+        report(nodes, "a", "False")
+        for seconds, key in ((20, NOT_READY), (80, UNREACHABLE)):
+            nodes.go(seconds)
+            assert {taint["key"] for taint in nodes.world.of(NODES)[0]["spec"]["taints"]} == {key}
+            assert nodes.pods() == ["moves"]
+    nodes.go(10)
+    assert nodes.pods() == []
+
+
+@pytest.mark.parametrize(("second", "left"), [(1000, 200), (250, 200), (50, 50), (None, None)])
+def test_a_changed_toleration_can_advance_or_cancel_an_eviction_but_not_postpone_it(
+    second: int | None, left: int | None
+) -> None:
+    """The pod tolerates 300 seconds, of which 100 have passed."""
+    w = World(taint_eviction.CONTROLLER)
+    w.put(NODES, {"metadata": {"name": "n1"}, "spec": {"taints": [{"key": UNREACHABLE, "effect": "NoExecute"}]}})
+    for seconds in (300, second):
+        spec = {"nodeName": "n1", "tolerations": [FOR_A_WHILE | {"tolerationSeconds": seconds}]}
+        w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec})
+        plan = w.step("taint-eviction", "/n1")
+        w.now += timedelta(seconds=100)
+    assert plan.requeue_after == pytest.approx(left, abs=0.1)
+
+
+@pytest.mark.parametrize(
+    "key", ["unschedulable", "network-unavailable", "disk-pressure", "memory-pressure", "pid-pressure"]
+)
+def test_an_administrators_noexecute_taint_stays(key: str) -> None:
+    nodes = Nodes({"a": "z"})
+    taints = [{"key": f"node.kubernetes.io/{key}", "effect": effect} for effect in ("NoExecute", "NoSchedule")]
+    nodes.world.put(NODES, nodes.world.of(NODES)[0] | {"spec": {"taints": taints}})
+    nodes.go(5)
+    assert nodes.world.of(NODES)[0]["spec"]["taints"] == taints[:1]

@@ -1,0 +1,1 @@
+"""Parts of the controllers that deal with disruptions of pods."""
