@@ -16,25 +16,16 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.controllers._disruption import scales
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    BUDGETS,
-    DEPLOYMENTS,
-    PODS,
-    REPLICA_SETS,
-    REPLICATION_CONTROLLERS,
-    STATEFUL_SETS,
-    condition,
-    format_time,
-    parse_time,
-    split,
-)
+from knarr.controllers.runtime.objects import BUDGETS, PODS, condition, format_time, parse_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 
 _ALLOWED: Final = "DisruptionAllowed"
 _DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
 _AMBIGUOUS_SECONDS = 10.0
+_RECHECK: Final = 15.0  # seconds until a scale is requested again, because no watch reports its changes
 
 
 class Budget(NamedTuple):
@@ -60,42 +51,6 @@ class Pod(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
 
-class Scaled(NamedTuple):
-    """An object that creates a requested number of pods."""
-
-    namespace: str
-    name: str
-    uid: str
-    revision: int
-    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
-    replicas: Annotated[int | None, "spec.replicas"]
-
-
-# One class for each kind, because views are found by class.
-class Deployment(Scaled): ...
-
-
-class ReplicaSet(Scaled): ...
-
-
-class ReplicationController(Scaled): ...
-
-
-class StatefulSet(Scaled): ...
-
-
-_ROWS: Final[dict[tuple[str, str], type[Scaled]]] = {
-    ("apps", "Deployment"): Deployment,
-    ("apps", "ReplicaSet"): ReplicaSet,
-    ("", "ReplicationController"): ReplicationController,
-    ("apps", "StatefulSet"): StatefulSet,
-}
-
-
-class Unknown(Exception):
-    """The expected number of pods cannot be determined."""
-
-
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: namespace/name of a PodDisruptionBudget."""
     plan = Plan()
@@ -103,13 +58,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if found is None:
         return plan
     pods = views[Pod].selected(found.selector, found.namespace)
-    promised = _promised(plan, found, pods, now)
-    healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
     before = found.status or {}
     events: list[tuple[str, str, bool]] = []
     try:
-        expected, desired, unmanaged = _expected(views, found, pods)
-    except Unknown as error:
+        total, desired = _expected(views, found, pods)
+    except scales.Unknown as error:
+        plan.requeue_after = _RECHECK
         # Allow no evictions while their effect is unknown.
         events.append(
             ("CalculateExpectedPodCountFailed", f"Failed to calculate the number of expected pods: {error}", True)
@@ -118,9 +72,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         verdict = ("False", "SyncFailed", str(error))
         generation = int(before.get("observedGeneration") or 0)
     else:
+        expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
+        promised = _promised(plan, found, pods, now)
+        healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
         if not pods:
             events.append(("NoPods", "No matching pods found", False))
-        if unmanaged:
+        if total.unmanaged:
             events.append(("UnmanagedPods", _unmanaged(found), True))
         allowed = max(0, healthy - desired) if expected > 0 else 0
         generation = found.generation or 0
@@ -185,58 +142,23 @@ def _promised(plan: Plan, found: Budget, pods: list[Pod], now: datetime) -> dict
     return promised
 
 
-def _expected(views: Views, found: Budget, pods: list[Pod]) -> tuple[int, int, bool]:
-    """(the expected number of pods, how many of them must be healthy, whether some have no controller)."""
+def _expected(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.Total, int]:
+    """The expected number of pods, and how many of them must be healthy. Raises Unknown."""
+    owners = ((pod.name, pod.owners) for pod in pods)
     if found.max_unavailable is not None:
-        expected, unmanaged = _scale(views, pods)
-        return expected, max(0, expected - _part(found.max_unavailable, expected)), unmanaged
+        total = scales.total(views, found.namespace, owners)
+        return total, max(0, total.replicas - _part(found.max_unavailable, total.replicas))
     if isinstance(found.min_available, str):
-        expected, unmanaged = _scale(views, pods)
-        return expected, _part(found.min_available, expected), unmanaged
+        total = scales.total(views, found.namespace, owners)
+        return total, _part(found.min_available, total.replicas)
     if found.min_available is not None:
-        return len(pods), found.min_available, False
-    return 0, 0, False
+        return scales.Total(len(pods)), found.min_available
+    return scales.Total(0), 0
 
 
 def _part(value: int | str, total: int) -> int:
     """A number, or a percentage of pods rounded up."""
     return math.ceil(int(value.removesuffix("%")) * total / 100) if isinstance(value, str) else value
-
-
-def _scale(views: Views, pods: list[Pod]) -> tuple[int, bool]:
-    """The total number of pods that the controllers request, and whether some pods have none."""
-    scales: dict[str, int] = {}
-    seen: set[str] = set()
-    unmanaged = False
-    for pod in pods:
-        owner = _controller(pod.owners)
-        if owner is None:
-            unmanaged = True
-        elif owner["uid"] not in seen:
-            seen.add(owner["uid"])
-            top = _top(views, owner, pod)
-            scales[top.uid] = 1 if top.replicas is None else top.replicas
-    return sum(scales.values()), unmanaged
-
-
-def _controller(owners: list[dict[str, Any]] | None) -> dict[str, Any] | None:
-    return next((owner for owner in owners or () if owner.get("controller")), None)
-
-
-def _top(views: Views, owner: dict[str, Any], pod: Pod) -> Scaled:
-    """The object that sets the number of pods: for a Deployment's ReplicaSet it is the Deployment."""
-    group = owner["apiVersion"].rpartition("/")[0]
-    kind = _ROWS.get((group, owner["kind"]))
-    if kind is None:
-        resource = f"{owner['kind'].lower()}s.{group}".rstrip(".")
-        raise Unknown(f"{resource} does not implement the scale subresource")
-    row = views[kind].of_uid(owner["uid"])
-    if row is None:
-        raise Unknown(f'found no controllers for pod "{pod.name}"')
-    above = _controller(row.owners)
-    if kind is ReplicaSet and above is not None and above["kind"] == "Deployment":
-        return _top(views, above, pod)
-    return row
 
 
 def _shown(selector: Object) -> str:
@@ -286,11 +208,9 @@ CONTROLLER = Controller(
     watches=(
         Watch(BUDGETS, Budget, (Itself(),)),
         Watch(PODS, Pod, (SelectedBy(Budget, "spec.selector"),), labels=True),
-        Watch(DEPLOYMENTS, Deployment),
-        Watch(REPLICA_SETS, ReplicaSet),
-        Watch(REPLICATION_CONTROLLERS, ReplicationController),
-        Watch(STATEFUL_SETS, StatefulSet),
+        *scales.WATCHES,
     ),
     writes=(Writes(BUDGETS, ("patch",), "status", ("status",)),),
     reconcile=reconcile,
+    extra_rules=({"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["get"]},),
 )

@@ -17,9 +17,10 @@ from urllib.parse import quote
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
 from knarr.codec import Quantity
-from knarr.controllers._autoscaler.custom import Workload, find_resource, measure
+from knarr.controllers._autoscaler.custom import Workload, measure
 from knarr.controllers._autoscaler.pace import Change, Past, Recommendation, step
 from knarr.controllers._autoscaler.replicas import Decision, Tolerance, Unmeasured, Usage, Wanted, decide, usages
+from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     AUTOSCALERS,

@@ -10,8 +10,10 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from knarr.client.errors import ApiError
 from knarr.client.protocol import Object, Resource
 from knarr.controllers import disruption
+from knarr.controllers.runtime.declare import Question
 from knarr.controllers.runtime.objects import (
     BUDGETS,
     DEPLOYMENTS,
@@ -24,6 +26,27 @@ from knarr.controllers.runtime.objects import (
 from support import World
 
 LABELS = {"app": "web"}
+HERDS = Resource("example.com", "v1", "herds", "Herd")
+DISCOVERY: dict[str, Object] = {
+    "/apis/apps/v1": {"resources": [{"name": "daemonsets", "kind": "DaemonSet"}]},
+    "/apis/example.com": {"versions": [{"version": "v1"}]},
+    "/apis/example.com/v1": {
+        "resources": [{"name": "herds", "kind": "Herd"}, {"name": "herds/scale", "kind": "Scale"}]
+    },
+}
+
+
+class ScaleWorld(World):
+    """Also serves discovery and scales. failure: the response to any request for a scale."""
+
+    def __init__(self) -> None:
+        super().__init__(disruption.CONTROLLER)
+        self.failure: ApiError | None = None
+
+    def respond(self, question: Question) -> Object | ApiError:
+        if question.path.endswith("/scale"):
+            return self.failure or super().respond(Question(question.path.removesuffix("/scale")))
+        return DISCOVERY.get(question.path) or super().respond(question)
 
 
 def put_budget(w: World, **spec: Any) -> None:
@@ -95,20 +118,87 @@ def test_pods_of_several_controllers_are_added_up() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "message"),
+    ("api_version", "kind", "message"),
     [
-        ("DaemonSet", "daemonsets.apps does not implement the scale subresource"),
-        ("ReplicaSet", 'found no controllers for pod "a"'),
+        ("apps/v1", "DaemonSet", "daemonsets.apps does not implement the scale subresource"),
+        ("apps/v1", "ReplicaSet", 'found no controllers for pod "a"'),
+        ("example.com/v1", "Herd", 'found no controllers for pod "a"'),
+        ("example.com/v1", "Flock", 'no matches for kind "Flock" in version "example.com/v1"'),
     ],
 )
-def test_nothing_is_allowed_where_the_number_is_unknown(kind: str, message: str) -> None:
-    w = World(disruption.CONTROLLER)
-    put_pod(w, "a", {"apiVersion": "apps/v1", "kind": kind, "name": "x", "uid": "x", "controller": True})
+def test_nothing_is_allowed_where_the_number_is_unknown(api_version: str, kind: str, message: str) -> None:
+    """A ReplicaSet and a Herd have the owner's name, but another uid."""
+    w = ScaleWorld()
+    for resource in (REPLICA_SETS, HERDS):
+        w.put(resource, {"metadata": {"name": "x", "namespace": "n"}, "spec": {"replicas": 1}})
+    put_pod(w, "a", {"apiVersion": api_version, "kind": kind, "name": "x", "uid": "x", "controller": True})
     put_budget(w, maxUnavailable=1)
     w.settle()
     (condition,) = status(w)["conditions"]
     assert status(w)["disruptionsAllowed"] == 0
     assert (condition["reason"], condition["message"]) == ("SyncFailed", message)
+
+
+@pytest.mark.parametrize("version", ["v1", "v1alpha1"])
+@pytest.mark.parametrize("spec", [{"maxUnavailable": 2}, {"minAvailable": "30%"}])
+def test_a_custom_controller_counts_with_its_scale(spec: Object, version: str) -> None:
+    """Only v1 is still served."""
+    w = ScaleWorld()
+    owner = put_owner(w, HERDS, 3) | {"apiVersion": f"example.com/{version}"}
+    for name in "ab":
+        put_pod(w, name, owner)
+    put_budget(w, **spec)
+    w.settle()
+    assert counts(w) == (3, 1, 2, 1)
+    put_owner(w, HERDS, 4)
+    assert w.step("disruption", "n/b").requeue_after == 15
+    assert counts(w) == (4, 2, 2, 0)
+
+
+def test_a_scale_that_cannot_be_read_stops_evictions_until_it_can() -> None:
+    w = ScaleWorld()
+    put_pod(w, "a", put_owner(w, HERDS, 1))
+    put_budget(w, maxUnavailable=1)
+    w.settle()
+    w.failure = ApiError(503, "ServiceUnavailable", "try later")
+    assert w.step("disruption", "n/b").requeue_after == 15
+    assert counts(w) == (1, 0, 1, 0) and status(w)["conditions"][0]["message"] == "try later"
+    w.failure = None
+    w.step("disruption", "n/b")
+    assert counts(w) == (1, 0, 1, 1)
+
+
+@pytest.mark.parametrize(
+    ("change", "stalled", "expected"),
+    [
+        ({"apiVersion": "extensions/v1beta1"}, set(), 4),
+        ({}, {DEPLOYMENTS}, 4),
+        ({"uid": "deleted"}, set(), 2),
+        ({"apiVersion": "example.com/v1"}, set(), 2),
+        ({}, {REPLICA_SETS}, 2),
+    ],
+)
+def test_a_replicaset_counts_itself_unless_its_deployment_is_found(
+    change: Object, stalled: set[Resource], expected: int
+) -> None:
+    w = ScaleWorld()
+    w.stalled = stalled
+    put_pod(w, "a", put_owner(w, REPLICA_SETS, 2, put_owner(w, DEPLOYMENTS, 4) | change))
+    put_budget(w, maxUnavailable=1)
+    w.settle()
+    assert status(w)["expectedPods"] == expected
+
+
+@pytest.mark.parametrize(("selector", "expected"), [(None, (0, 1, 0, 0)), ({}, (2, 1, 2, 1))])
+def test_an_empty_selector_selects_all_pods_and_a_missing_one_none(
+    selector: Object | None, expected: tuple[int, int, int, int]
+) -> None:
+    w = World(disruption.CONTROLLER)
+    for name in "ab":
+        put_pod(w, name)
+    put_budget(w, minAvailable=1, selector=selector)
+    w.settle()
+    assert counts(w) == expected
 
 
 def test_an_eviction_counts_until_the_pod_is_gone_or_it_is_late() -> None:

@@ -13,9 +13,10 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
 from knarr.codec import Quantity
 from knarr.controllers._autoscaler.replicas import Tolerance, Unmeasured, Usage, Wanted, decide
+from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Question, Views
 from knarr.controllers.runtime.objects import condition
 from knarr.values import selector_text
@@ -44,26 +45,6 @@ def measure(views: Views, kind: str, source: Object, workload: Workload) -> tupl
     replicas, name, current = _MEASURES[kind](views, source, workload)
     status = {key: source[key] for key in ("describedObject", "metric") if key in source}
     return replicas, name, status | {"current": current}
-
-
-def find_resource(views: Views, reference: Object) -> Resource | None:
-    """The resource of a CrossVersionObjectReference, from discovery. Its version may no longer be served."""
-    group, _, version = reference.get("apiVersion", "").rpartition("/")
-    kind = reference["kind"]
-    if not group:
-        return _resource_in(views, "", "v1", kind)
-    if resource := _resource_in(views, group, version, kind):
-        return resource
-    (served,) = views.ask(Question(f"/apis/{group}"))
-    versions = [] if isinstance(served, ApiError) else served.get("versions") or []
-    return next(filter(None, (_resource_in(views, group, each["version"], kind) for each in versions)), None)
-
-
-def _resource_in(views: Views, group: str, version: str, kind: str) -> Resource | None:
-    (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
-    listed = [] if isinstance(served, ApiError) else served.get("resources") or []
-    plural = next((one["name"] for one in listed if one["kind"] == kind and "/" not in one["name"]), None)
-    return None if plural is None else Resource(group, version, plural, kind)
 
 
 def _of_pods(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:

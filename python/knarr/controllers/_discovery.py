@@ -1,0 +1,36 @@
+"""Finds the resource that a reference names, in the server's discovery."""
+
+from __future__ import annotations
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object, Resource
+from knarr.controllers.runtime.declare import Question, Views
+
+
+def find_resource(views: Views, reference: Object) -> Resource | None:
+    """The resource of a reference with `apiVersion` and `kind`. Its version may no longer be served."""
+    group, _, version = reference.get("apiVersion", "").rpartition("/")
+    kind = reference["kind"]
+    if not group:
+        return _resource_in(views, "", "v1", kind)
+    if resource := _resource_in(views, group, version, kind):
+        return resource
+    (served,) = views.ask(Question(f"/apis/{group}"))
+    versions = [] if isinstance(served, ApiError) else served.get("versions") or []
+    return next(filter(None, (_resource_in(views, group, each["version"], kind) for each in versions)), None)
+
+
+def has_scale(views: Views, resource: Resource) -> bool:
+    listed = _listed(views, resource.group, resource.version)
+    return any(one["name"] == f"{resource.plural}/scale" and one["kind"] == "Scale" for one in listed)
+
+
+def _resource_in(views: Views, group: str, version: str, kind: str) -> Resource | None:
+    listed = _listed(views, group, version)
+    plural = next((one["name"] for one in listed if one["kind"] == kind and "/" not in one["name"]), None)
+    return None if plural is None else Resource(group, version, plural, kind)
+
+
+def _listed(views: Views, group: str, version: str) -> list[Object]:
+    (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
+    return [] if isinstance(served, ApiError) else served.get("resources") or []

@@ -1,0 +1,145 @@
+"""How many pods the controllers of a budget's pods ask for.
+
+The four built-in kinds are read from views. Any other controller, and one that its view lacks, is read through the
+scale subresource.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Annotated, Any, Final, NamedTuple
+
+from knarr.client.errors import ApiError, NotFound
+from knarr.client.protocol import Object, Resource
+from knarr.controllers._discovery import find_resource, has_scale
+from knarr.controllers.runtime.declare import Question, Views, Watch
+from knarr.controllers.runtime.objects import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
+
+
+class Scaled(NamedTuple):
+    """An object that creates a requested number of pods."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+    replicas: Annotated[int | None, "spec.replicas"]
+
+
+# One class for each kind, because views are found by class.
+class Deployment(Scaled): ...
+
+
+class ReplicaSet(Scaled): ...
+
+
+class ReplicationController(Scaled): ...
+
+
+class StatefulSet(Scaled): ...
+
+
+WATCHES: Final = (
+    Watch(DEPLOYMENTS, Deployment),
+    Watch(REPLICA_SETS, ReplicaSet),
+    Watch(REPLICATION_CONTROLLERS, ReplicationController),
+    Watch(STATEFUL_SETS, StatefulSet),
+)
+_WATCHED: Final = {(watch.resource.group, watch.resource.kind): watch for watch in WATCHES}
+# Old owner references name the group that these kinds had before `apps`.
+_WATCHED.update({("extensions", kind): _WATCHED["apps", kind] for kind in ("Deployment", "ReplicaSet")})
+
+
+class Unknown(Exception):
+    """The expected number of pods cannot be determined."""
+
+
+class Total(NamedTuple):
+    """unmanaged: some pods have no controller. asked: a part of the number came from the server, not from a view."""
+
+    replicas: int
+    unmanaged: bool = False
+    asked: bool = False
+
+
+class _Lookup(NamedTuple):
+    """A controller that no view has. pod: one of its pods. below: the ReplicaSet that counts if it is gone."""
+
+    owner: Object
+    pod: str
+    below: Scaled | None = None
+
+
+def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> Total:
+    """pods: the name and the owner references of each. Raises Unknown."""
+    owners: dict[str, tuple[Object, str]] = {}
+    unmanaged = False
+    for pod, references in pods:
+        if (owner := _controller(references)) is None:
+            unmanaged = True
+        else:
+            owners.setdefault(owner["uid"], (owner, pod))
+    scales: dict[str, int] = {}
+    lookups: list[_Lookup] = []
+    for owner, pod in owners.values():
+        row, below = _row(views, namespace, owner), None
+        if row is not None and (deployment := _deployment_of(row, owner)) is not None:
+            owner, row, below = deployment, _row(views, namespace, deployment), row
+        if row is None:
+            lookups.append(_Lookup(owner, pod, below))
+        else:
+            scales[row.uid] = _replicas(row)
+    scales |= _from_server(views, namespace, lookups)
+    return Total(sum(scales.values()), unmanaged, bool(lookups))
+
+
+def _from_server(views: Views, namespace: str, lookups: list[_Lookup]) -> dict[str, int]:
+    """Replicas by uid. All scales are requested at once, because each round of requests repeats the reconcile."""
+    paths = (_scalable(views, one.owner).path(namespace, one.owner["name"], "scale") for one in lookups)
+    scales: dict[str, int] = {}
+    for (owner, pod, below), scale in zip(lookups, views.ask(*map(Question, paths)), strict=True):
+        if isinstance(scale, ApiError) and not isinstance(scale, NotFound):
+            raise Unknown(scale.message)
+        if not isinstance(scale, ApiError) and scale.get("metadata", {}).get("uid") == owner["uid"]:
+            scales[owner["uid"]] = scale.get("spec", {}).get("replicas", 0)
+        elif below is not None:
+            scales[below.uid] = _replicas(below)
+        else:
+            raise Unknown(f'found no controllers for pod "{pod}"')
+    return scales
+
+
+def _scalable(views: Views, owner: Object) -> Resource:
+    if (watch := _watch(owner)) is not None:
+        return watch.resource
+    resource = find_resource(views, owner)
+    if resource is None:
+        raise Unknown(f'no matches for kind "{owner["kind"]}" in version "{owner["apiVersion"]}"')
+    if not has_scale(views, resource):
+        raise Unknown(f"{resource.group_resource} does not implement the scale subresource")
+    return resource
+
+
+def _watch(owner: Object) -> Watch | None:
+    return _WATCHED.get((owner["apiVersion"].rpartition("/")[0], owner["kind"]))
+
+
+def _row(views: Views, namespace: str, owner: Object) -> Scaled | None:
+    watch = _watch(owner)
+    row: Scaled | None = views[watch.row].get(namespace, owner["name"]) if watch else None
+    return row if row is not None and row.uid == owner["uid"] else None
+
+
+def _deployment_of(row: Scaled, reference: Object) -> Object | None:
+    """A Deployment sets the number of pods for all its ReplicaSets together."""
+    above = _controller(row.owners) if reference["kind"] == "ReplicaSet" else None
+    return above if above is not None and above["kind"] == "Deployment" and _watch(above) else None
+
+
+def _controller(owners: list[Object] | None) -> Object | None:
+    return next((owner for owner in owners or () if owner.get("controller")), None)
+
+
+def _replicas(row: Scaled) -> int:
+    return 1 if row.replicas is None else row.replicas
