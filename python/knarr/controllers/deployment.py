@@ -100,9 +100,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     work.conditions = status.pause_conditions(deployment, work.conditions, now)
     if spec.get("paused") or _resized(work):
         _ensure_new(work, create=False)
-        for row in sets:
-            size = rollout.share(deployment, work.new, work.old).get(row.uid)
-            _scale(work, row, row.replicas if size is None else size)
+        _resize(work)
         if spec.get("paused"):
             _clean_up(work)
         _write_status(work, rolling=False)
@@ -137,11 +135,23 @@ def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str,
 
 def _resized(work: _Work) -> bool:
     """Whether the number of replicas has changed since the active sets were sized."""
+    return any(_sized_for_another(work.deployment, row) for row in work.sets)
+
+
+def _sized_for_another(deployment: Deployment, row: ReplicaSet) -> bool:
+    return row.replicas > 0 and row.recorded(DESIRED) not in (None, deployment.replicas)
+
+
+def _resize(work: _Work) -> None:
+    """Fit the sets to the number of replicas, without advancing the rollout."""
+    sizes = rollout.resize(work.deployment, work.new, work.old)
+    if sizes is None:
+        work.plan.report.append("waiting for the status of a set")
+        return
     for row in work.sets:
-        desired = number(row.annotation(DESIRED), work.deployment.replicas)
-        if row.replicas > 0 and desired != work.deployment.replicas:
-            return True
-    return False
+        # A set that keeps its size must record the new number too, or the rollout would never go on.
+        if row.uid in sizes or _sized_for_another(work.deployment, row):
+            _scale(work, row, sizes.get(row.uid, row.replicas))
 
 
 def _ensure_new(work: _Work, *, create: bool) -> bool:
@@ -250,7 +260,8 @@ def _roll(work: _Work) -> bool:
         size = deployment.replicas
     else:
         size = rollout.new_set_size(deployment, new.replicas, sum(row.replicas for row in work.sets))
-    if _scale(work, new, size):
+    if size != new.replicas:
+        _scale(work, new, size)
         return False
     shrunk = rollout.shrink_old(deployment, new, work.old)
     for row in work.old:
@@ -281,15 +292,18 @@ def _recreate(work: _Work) -> bool:
     steady = _ensure_new(work, create=True)
     if work.new is None:
         return False
-    return not _scale(work, work.new, work.deployment.replicas) and steady
+    if work.new.replicas != work.deployment.replicas:
+        _scale(work, work.new, work.deployment.replicas)
+        return False
+    return steady
 
 
-def _scale(work: _Work, row: ReplicaSet, size: int) -> bool:
-    """Plan a set's size and the annotations that record it. Returns whether the size changes."""
+def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
+    """Plan a set's size and the annotations that record it."""
     body: Object = {}
     wanted = rollout.sizes(work.deployment)
     change = {key: value for key, value in wanted.items() if row.annotation(key) != value}
-    if change and (size or row.replicas):
+    if change:
         body["metadata"] = {"annotations": change}
     event = None
     if size != row.replicas:
@@ -299,7 +313,6 @@ def _scale(work: _Work, row: ReplicaSet, size: int) -> bool:
         event = work.event("ScalingReplicaSet", message)
     if body:
         _amend(work, row, body, event)
-    return size != row.replicas
 
 
 def _amend(work: _Work, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
@@ -315,9 +328,18 @@ def _amend(work: _Work, row: ReplicaSet, body: Object, event: Event | None = Non
 
 
 def _amendments(work: _Work) -> list[Write]:
+    """Sets grow after the others have shrunk, so that the total stays within the surge whichever write fails."""
     return [
         Write(
-            "patch", REPLICA_SETS, row.namespace, row.name, body, uid=row.uid, revision=row.revision, on_success=event
+            "patch",
+            REPLICA_SETS,
+            row.namespace,
+            row.name,
+            body,
+            uid=row.uid,
+            revision=row.revision,
+            group=1 if body.get("spec", {}).get("replicas", 0) > row.replicas else 0,
+            on_success=event,
         )
         for row, body, event in work.amended.values()
     ]

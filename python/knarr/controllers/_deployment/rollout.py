@@ -26,6 +26,7 @@ _NOT_COPIED: Final = {
     MAXIMUM,
     "deprecated.deployment.rollback.to",
 }
+_INT32_MAX: Final = 2**31 - 1
 _HISTORY_MAX: Final = 2000  # maximum length of the revision history annotation
 
 
@@ -54,7 +55,7 @@ class Deployment(NamedTuple):
     def deadline(self) -> int | None:
         """progressDeadlineSeconds; None for no deadline (also if it is the largest integer)."""
         value = (self.spec or {}).get("progressDeadlineSeconds")
-        return None if value is None or value >= 2147483647 else int(value)
+        return None if value is None or value >= _INT32_MAX else int(value)
 
 
 class ReplicaSet(NamedTuple):
@@ -81,6 +82,32 @@ class ReplicaSet(NamedTuple):
 
     def annotation(self, name: str) -> str:
         return (self.annotations or {}).get(name, "")
+
+    def recorded(self, name: str) -> int | None:
+        """The size in the annotation DESIRED or MAXIMUM; None if it is missing or no valid size."""
+        size = number(self.annotation(name), -1)
+        return size if 0 <= size <= _INT32_MAX else None
+
+    @property
+    def observed(self) -> bool:
+        """Whether the status was written for the current spec."""
+        return self.counted("observedGeneration") >= (self.generation or 0)
+
+    @property
+    def empty(self) -> bool:
+        """Whether it has no active pods and will create none."""
+        return self.replicas == 0 and self.counted("replicas") == 0 and self.observed
+
+    @property
+    def available(self) -> int:
+        """The available pods that a rollout can rely on. The status still counts pods that the set is about to delete,
+        and a status for an earlier spec may count pods that are long gone."""
+        return min(self.counted("availableReplicas"), self.replicas) if self.observed else 0
+
+    @property
+    def uncertain(self) -> bool:
+        """Whether it may have more available pods than `available`, which must not be removed as broken ones."""
+        return not self.observed and min(self.counted("availableReplicas"), self.replicas) > 0
 
 
 class Pod(NamedTuple):
@@ -179,99 +206,92 @@ def new_set_size(deployment: Deployment, current: int, total: int) -> int:
     return current + min(room, deployment.replicas - current)
 
 
+def min_available(deployment: Deployment) -> int:
+    return deployment.replicas - max_unavailable(deployment)
+
+
 def shrink_old(deployment: Deployment, new: ReplicaSet, old: list[ReplicaSet]) -> dict[str, int]:
-    """The sizes of the old sets after this step, by uid. First broken pods are removed, then as many as availability
-    allows."""
-    sizes_after = {row.uid: row.replicas for row in old}
-    total = new.replicas + sum(sizes_after.values())
-    least = deployment.replicas - max_unavailable(deployment)
-    spare = total - least - (new.replicas - new.counted("availableReplicas"))
-    if spare <= 0 or not any(sizes_after.values()):
+    """The new sizes of old sets, by uid. First broken pods are removed, then as many as availability allows."""
+    if any(row.uncertain for row in old):
         return {}
-    broken_left = spare
-    for row in by_age(old):
-        broken = min(broken_left, sizes_after[row.uid] - row.counted("availableReplicas"))
-        if sizes_after[row.uid] and broken > 0:
-            sizes_after[row.uid] -= broken
-            broken_left -= broken
-    available = new.counted("availableReplicas") + sum(row.counted("availableReplicas") for row in old)
-    left = available - least
-    for row in by_age(old):
-        if left <= 0:
-            break
-        taken = min(sizes_after[row.uid], left)
-        sizes_after[row.uid] -= taken
-        left -= taken
-    return {row.uid: sizes_after[row.uid] for row in old if sizes_after[row.uid] != row.replicas}
+    after = {row.uid: row.replicas for row in old}
+    spare = sum(after.values()) + new.available - min_available(deployment)
+    for broken_only in (True, False):
+        for row in by_age(old):
+            taken = max(0, min(spare, after[row.uid] - (row.available if broken_only else 0)))
+            after[row.uid] -= taken
+            spare -= taken
+    return {row.uid: after[row.uid] for row in old if after[row.uid] != row.replicas}
 
 
-def share(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int]:
-    """The sizes by uid if the deployment was resized while several sets are active, or while it is paused."""
-    every = [*old, *([new] if new else [])]
-    active = [row for row in every if row.replicas > 0]
+def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int] | None:
+    """The sizes by uid if the deployment was resized or is paused: of the sets that change or, if the size is shared
+    out, of all active ones. None if that must wait for the status of a set."""
+    active = [row for row in [*old, *([new] if new else [])] if row.replicas > 0]
     if len(active) <= 1:
         only = active[0] if active else new or (by_age(old)[-1] if old else None)
         return {} if only is None or only.replicas == deployment.replicas else {only.uid: deployment.replicas}
+    if any(row.uncertain for row in active):
+        return None
     if new is not None and _saturated(deployment, new):
         return {row.uid: 0 for row in old if row.replicas > 0}
     if not deployment.rolling:
         return {}
-    surge, _ = bounds(deployment)
-    allowed = deployment.replicas + surge if deployment.replicas > 0 else 0
-    to_add = allowed - sum(row.replicas for row in active)
-    # The largest set changes first; among equals the newer one grows first and the older one shrinks first.
-    active = by_age(active)
-    if to_add > 0:
-        active.reverse()
-    active.sort(key=lambda row: -row.replicas)
-    after: dict[str, int] = {}
-    added = 0
-    for row in active:
-        part = _proportion(deployment, row, to_add, added) if to_add else 0
-        after[row.uid] = row.replicas + part
-        added += part
-    if to_add:
-        first = active[0].uid
-        after[first] = max(0, after[first] + to_add - added)
-    return {row.uid: after[row.uid] for row in active if after[row.uid] != row.replicas}
+    return _keep_available(deployment, by_age(active), _shares(deployment, by_age(active)))
 
 
 def _saturated(deployment: Deployment, new: ReplicaSet) -> bool:
-    return (
-        new.replicas == deployment.replicas
-        and number(new.annotation(DESIRED)) == deployment.replicas
-        and new.counted("availableReplicas") == deployment.replicas
-    )
+    return new.replicas == new.recorded(DESIRED) == new.available == deployment.replicas
 
 
-def _proportion(deployment: Deployment, row: ReplicaSet, to_add: int, added: int) -> int:
-    if deployment.replicas == 0:
-        fraction = -row.replicas
-    else:
-        surge, _ = bounds(deployment)
-        before = number(row.annotation(MAXIMUM)) or int((deployment.status or {}).get("replicas") or 0)
-        if not before:
-            return 0
-        # Go's math.Round, which rounds halves away from zero.
-        fraction = math.floor(row.replicas * (deployment.replicas + surge) / before + 0.5) - row.replicas
-    allowed = to_add - added
-    return min(fraction, allowed) if to_add > 0 else max(fraction, allowed)
+def _shares(deployment: Deployment, active: list[ReplicaSet]) -> dict[str, int]:
+    """Sizes that keep the proportions of the sets. active: oldest first."""
+    allowed = deployment.replicas + bounds(deployment)[0] if deployment.replicas > 0 else 0
+    left = allowed - sum(row.replicas for row in active)
+    growing = left > 0
+    # The largest set changes first; among equals the newer one grows first and the older one shrinks first.
+    ordered = sorted(reversed(active) if growing else active, key=lambda row: -row.replicas)
+    after: dict[str, int] = {}
+    for row in ordered:
+        wanted = _scaled_size(deployment, row, allowed) - row.replicas if left else 0
+        part = min(wanted, left) if growing else max(wanted, left)
+        after[row.uid] = row.replicas + part
+        left -= part
+    after[ordered[0].uid] = max(0, after[ordered[0].uid] + left)
+    return after
+
+
+def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
+    """The size at which a set has the same part of `allowed` as it had of the earlier total."""
+    if not allowed:
+        return 0
+    before = row.recorded(MAXIMUM) or int((deployment.status or {}).get("replicas") or 0)
+    # Go's math.Round, which rounds halves away from zero.
+    return math.floor(row.replicas * allowed / before + 0.5) if before else row.replicas
+
+
+def _keep_available(deployment: Deployment, active: list[ReplicaSet], shares: dict[str, int]) -> dict[str, int]:
+    """The shares, with places moved from unavailable pods to available ones until the minimum is kept. Proportions
+    alone turn 6 available and 4 broken pods into 2 and 2 when 3 must stay. active: oldest first."""
+    after = dict(shares)
+    short = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)
+    for taker in reversed(active):
+        for giver in active:
+            moved = max(0, min(short, taker.available - after[taker.uid], after[giver.uid] - giver.available))
+            after[taker.uid] += moved
+            after[giver.uid] -= moved
+            short -= moved
+    return after
 
 
 def removable(deployment: Deployment, old: list[ReplicaSet]) -> list[ReplicaSet]:
     """Old, empty sets beyond the history limit, lowest revisions first."""
     limit = (deployment.spec or {}).get("revisionHistoryLimit")
-    if limit is None or limit >= 2147483647:
+    if limit is None or limit >= _INT32_MAX:
         return []
     kept = [row for row in old if row.deleted is None]
-    surplus = sorted(kept, key=lambda row: (number(row.annotation(REVISION)), row.created or ""))
-    return [
-        row
-        for row in surplus[: max(0, len(kept) - int(limit))]
-        if row.replicas == 0
-        and row.counted("replicas") == 0
-        and (row.generation or 0) <= row.counted("observedGeneration")
-    ]
+    surplus = sorted(by_age(kept), key=lambda row: number(row.annotation(REVISION)))
+    return [row for row in surplus[: max(0, len(kept) - int(limit))] if row.empty]
 
 
 def seconds_left(time: str | None, deadline: int, now: datetime) -> float:

@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, max_unavailable, seconds_left
+from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, min_available, seconds_left
 from knarr.controllers.runtime.objects import condition, condition_set, format_time
 
 _DONE: Final = "NewReplicaSetAvailable"
@@ -41,7 +41,7 @@ def calculate(
         "availableReplicas": available,
         "unavailableReplicas": max(0, sum(row.replicas for row in sets) - available),
     }
-    if available >= deployment.replicas - max_unavailable(deployment):
+    if available >= min_available(deployment):
         found = ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     else:
         found = ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
