@@ -15,9 +15,10 @@ from typing import Annotated, Any, Final, NamedTuple, Protocol
 from knarr.client.protocol import Object, Resource
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import adoptable, beside
-from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.declare import Views, Watch, paths_of
 from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, adopt, controller_reference, safe_name
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.wakes import ItsController, SelectedBy
 
 _PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
 
@@ -42,6 +43,9 @@ class Revision(NamedTuple):
                 return {key: value for key, value in held.items() if key != "$patch"}
         return {}
 
+    def hash(self, label: str) -> str:
+        return (self.labels or {}).get(label, self.name)
+
 
 class Set(Protocol):
     """The fields of a StatefulSet or a DaemonSet that are read here."""
@@ -64,11 +68,20 @@ class Set(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Newest:
-    """The revision of a set's template. hash: the end of its name; collisions: how many other names were taken."""
+    """The revision of a set's template. hash: the end of its name; collisions: how many other names were taken.
+    duplicates: older revisions of the same template."""
 
     name: str
     hash: str
     collisions: int
+    duplicates: tuple[Revision, ...] = ()
+
+
+def watch(resource: Resource, row: type[Set]) -> Watch:
+    """Revisions wake their set, and the sets that may adopt them or are waiting for their name."""
+    selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
+    owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
+    return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True)
 
 
 def data_of(template: dict[str, Any] | None) -> Object:
@@ -78,6 +91,13 @@ def data_of(template: dict[str, Any] | None) -> Object:
         json.dumps({"spec": {"template": {"$patch": "replace", **(template or {})}}}, sort_keys=True)
     )
     return held
+
+
+def _without_nulls(value: Any) -> Any:
+    """Kubernetes before 1.34 wrote `creationTimestamp: null` into revisions. They still stand for the same template."""
+    if isinstance(value, dict):
+        return {key: _without_nulls(held) for key, held in value.items() if held is not None}
+    return [_without_nulls(held) for held in value] if isinstance(value, list) else value
 
 
 def data_hash(data: Object, collisions: int) -> str:
@@ -109,18 +129,24 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
     collisions = int((found.status or {}).get("collisionCount") or 0)
     number = max((row.number or 0 for row in revisions), default=0) + 1
     equal = [row for row in revisions if row.data == data]
+    if not equal and revisions and _without_nulls(revisions[-1].data) == _without_nulls(data):
+        equal = revisions[-1:]
     if equal:
         same = equal[-1]
         if same is not revisions[-1]:
             plan.writes.append(
                 Write("patch", CONTROLLER_REVISIONS, same.namespace, same.name, {"revision": number}, uid=same.uid)
             )
-        return Newest(same.name, (same.labels or {}).get(label, same.name), collisions)
+        return Newest(same.name, same.hash(label), collisions, tuple(equal[:-1]))
     while True:
         digest = data_hash(data, collisions)
         name = f"{found.name[:_PREFIX_MAX]}-{digest}"
-        if views[Revision].get(found.namespace, name) is None:
+        taken = views[Revision].get(found.namespace, name)
+        if taken is None:
             break
+        if taken.data == data:
+            # That of an earlier set with this name, soon orphaned or deleted. Another name would restart adopted pods.
+            return Newest(name, digest, collisions)
         collisions += 1
     metadata: Object = {
         "name": name,
@@ -140,14 +166,15 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
     return Newest(name, digest, collisions)
 
 
-def forget(found: Set, revisions: list[Revision], live: Collection[str]) -> list[Write]:
-    """Deletes the oldest revisions beyond the set's history limit. live: the names of revisions that pods use; they are
-    kept, and do not count."""
+def forget(found: Set, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
+    """Deletes the oldest revisions beyond the set's history limit. past: those that count; used: the names of those
+    among them that must be kept."""
     limit = (found.spec or {}).get("revisionHistoryLimit")
-    past = [row for row in revisions if row.name not in live]
     if limit is None or not 0 <= limit < len(past):
         return []
-    return [
-        Write("delete", CONTROLLER_REVISIONS, row.namespace, row.name, uid=row.uid, missing_ok=True)
-        for row in past[: len(past) - int(limit)]
-    ]
+    unused = [row for row in past if row.name not in used]
+    return [delete(row, group) for row in unused[: len(past) - int(limit)]]
+
+
+def delete(row: Revision, group: int) -> Write:
+    return Write("delete", CONTROLLER_REVISIONS, row.namespace, row.name, uid=row.uid, group=group, missing_ok=True)

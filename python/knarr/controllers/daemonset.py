@@ -73,7 +73,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     revisions = _revisions.history(views, plan, DAEMON_SETS, found)
     newest = _revisions.newest(views, plan, DAEMON_SETS, found, revisions, REVISION)
-    pods = _claim(views, plan, found)
+    pods = _merge_duplicates(plan, newest, _claim(views, plan, found))
     work = _Work(views, plan, found, newest, now, views[Node].all(), _by_node(pods))
     choice = Choice(found)
     for node in work.nodes:
@@ -87,10 +87,33 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         step = replace(found, work.pods, work.wanted, newest.hash, now)
     _write_status(work)
     _execute(work, step)
-    live = {newest.hash, *((pod.labels or {}).get(REVISION, "") for pod in pods)}
-    kept = {row.name for row in revisions if (row.labels or {}).get(REVISION, row.name) in live}
-    plan.writes += _revisions.forget(found, revisions, kept)
+    _tidy_history(work, revisions, pods)
     return plan
+
+
+def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
+    """The pods, of which those of a duplicate revision get the hash of the newest one. Then the duplicates go."""
+    hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
+    plan.writes += (_revisions.delete(row, _FIRST) for row in newest.duplicates)
+    labels = {REVISION: newest.hash}
+    merged = []
+    for pod in pods:
+        if pod.labels and pod.labels.get(REVISION) in hashes:
+            body = {"metadata": {"labels": labels}}
+            plan.writes.append(Write("patch", PODS, pod.namespace, pod.name, body, uid=pod.uid, missing_ok=True))
+            merged.append(pod._replace(labels=pod.labels | labels))
+        else:
+            merged.append(pod)
+    return merged
+
+
+def _tidy_history(work: _Work, revisions: list[Revision], pods: list[Pod]) -> None:
+    """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
+    newest = work.newest
+    past = [row for row in revisions if row.name != newest.name and row not in newest.duplicates]
+    hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
+    used = {row.name for row in past if row.hash(REVISION) in hashes}
+    work.plan.writes += _revisions.forget(work.found, past, used, _FIRST)
 
 
 def _claim(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
@@ -123,6 +146,7 @@ def _by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
 def _manage(work: _Work) -> Step:
     """Makes sure that each wanted node has one pod, and others none."""
     step = Step()
+    _expire_pauses(work)
     for node in work.nodes:
         pods = work.pods.get(node.name)
         if pods is None:
@@ -134,7 +158,8 @@ def _manage(work: _Work) -> Step:
             step.delete += [pod for pod in pods if pod.deleted is None]
     there = {node.name for node in work.nodes}
     # Nobody will bind these pods any more, and nobody else deletes them.
-    step.delete += [pod for node, pods in work.pods.items() if node not in there for pod in pods if not pod.node]
+    lost = (pod for node, pods in work.pods.items() if node not in there for pod in pods)
+    step.delete += [pod for pod in lost if not pod.node and pod.deleted is None]
     return step
 
 
@@ -160,19 +185,29 @@ def _tidy(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
         return
     if not running and node in work.wanted:
         step.create.append(node)
-    new = [pod for pod in running if is_new(pod, work.newest.hash)]
-    old = [pod for pod in running if not is_new(pod, work.newest.hash)]
+    new = [pod for pod in running if is_new(found, pod, work.newest.hash)]
+    old = [pod for pod in running if not is_new(found, pod, work.newest.hash)]
     step.delete += new[1:] + old[1:]
     if new and old and (old[0].ready != "True" or new[0].wait(found, work.now) == 0.0):
         step.delete.append(old[0])
 
 
-def _may_delete(work: _Work, node: str) -> bool:
-    """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
+def _pauses(work: _Work) -> dict[tuple[str, str, int], tuple[datetime, float]]:
+    """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
     pauses: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
-    key = (work.found.uid, node, work.found.generation or 0)
+    return pauses
+
+
+def _expire_pauses(work: _Work) -> None:
+    pauses = _pauses(work)
     for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _PAUSE_MAX]:
         del pauses[old]
+
+
+def _may_delete(work: _Work, node: str) -> bool:
+    """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
+    pauses = _pauses(work)
+    key = (work.found.uid, node, work.found.generation or 0)
     since, pause = pauses.get(key, (work.now, 0.0))
     left = pause - (work.now - since).total_seconds()
     if left > 0:
@@ -223,17 +258,18 @@ def _write_status(work: _Work) -> None:
     found, before = work.found, work.found.status or {}
     there = {node.name for node in work.nodes} & work.pods.keys()
     first = [work.pods[node][0] for node in there & work.wanted]
-    waits = [pod.wait(found, work.now) for pod in first]
-    if later := [wait for wait in waits if wait]:
+    # Not only the first pod of each node: an update with a surge waits for the second one.
+    waits = {pod.uid: pod.wait(found, work.now) for pods in work.pods.values() for pod in pods}
+    if later := [wait for wait in waits.values() if wait]:
         work.look_again(min(later) + 0.01)
-    available = sum(wait == 0.0 for wait in waits)
+    available = sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,
         "desiredNumberScheduled": len(work.wanted),
         "currentNumberScheduled": len(first),
         "numberMisscheduled": len(there - work.wanted),
         "numberReady": sum(pod.ready == "True" for pod in first),
-        "updatedNumberScheduled": sum(is_new(pod, work.newest.hash) for pod in first),
+        "updatedNumberScheduled": sum(is_new(found, pod, work.newest.hash) for pod in first),
         "numberAvailable": available,
         "numberUnavailable": len(work.wanted) - available,
         "collisionCount": work.newest.collisions,
@@ -272,7 +308,7 @@ CONTROLLER = Controller(
     source="daemonset-controller",
     watches=(
         Watch(DAEMON_SETS, DaemonSet, (Itself(),)),
-        Watch(CONTROLLER_REVISIONS, Revision, (ItsController(DAEMON_SETS.kind),), labels=True),
+        _revisions.watch(DAEMON_SETS, DaemonSet),
         Watch(NODES, Node, (Every(DaemonSet),)),
         Watch(
             PODS,

@@ -14,13 +14,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import groupby
 from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
 from knarr.controllers import _revisions
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import available_in
-from knarr.controllers._revisions import Newest, Revision
+from knarr.controllers._revisions import Newest
 from knarr.controllers._statefulset import claims
 from knarr.controllers._statefulset.claims import Claim
 from knarr.controllers._statefulset.pods import (
@@ -33,13 +34,14 @@ from knarr.controllers._statefulset.pods import (
     members,
     ordinal_of,
 )
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes, paths_of
 from knarr.controllers.runtime.objects import (
     CLAIMS,
     CONTROLLER_REVISIONS,
     PODS,
     STATEFUL_SETS,
     adopt,
+    parse_time,
     release,
     split,
 )
@@ -47,14 +49,15 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_s
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 
 _HASH: Final = "controller.kubernetes.io/hash"
-_CLAIM_PERIOD: Final = 1.0  # seconds between checks for a claim that is being deleted
+_CLAIM_PAUSE_MIN, _CLAIM_PAUSE_MAX = 1.0, 30.0  # seconds between checks for a claim that is being deleted
 _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the status, pods after it
 
 
 @dataclass(slots=True)
 class _Work:
     """The state of one reconcile. kept, beyond: members within the set's ordinals, and those to remove, highest first.
-    group: that of the next writes."""
+    owners: the patches of each member's claims. replaced: the member that is deleted for an update. group: that of the
+    writes that wait for the new pods."""
 
     views: Views
     plan: Plan
@@ -63,42 +66,51 @@ class _Work:
     kept: list[Member] = field(default_factory=list)
     beyond: list[Member] = field(default_factory=list)
     templates: dict[str, dict[str, Any]] = field(default_factory=dict)
+    owners: dict[str, list[Write]] = field(default_factory=dict)
+    replaced: Member | None = None
     group: int = _FIRST
 
     def wait(self, pod: Pod) -> float | None:
         return available_in(pod.ready, pod.ready_since, self.found.min_ready, self.now)
 
     def unavailable(self, member: Member) -> bool:
-        return member.pod is None or member.pod.deleted is not None or self.wait(member.pod) != 0.0
+        pod = member.pod
+        return pod is None or pod.deleted is not None or pod.phase != "Running" or self.wait(pod) != 0.0
 
     def look_again(self, seconds: float) -> None:
         earlier = self.plan.requeue_after
         self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
 
-    def add(self, *writes: Write) -> None:
-        """Writes that must be finished before the following ones."""
-        if writes:
-            self.plan.writes.extend(writes)
-            self.group = max(write.group for write in writes) + 1
-
-    def write(self, verb: Literal["create", "delete", "patch"], member: Member, body: Any = None) -> Write:
-        """A write to a pod, and the event for it."""
+    def event(self, word: str, member: Member, error: str = "") -> Event:
+        """word: create, update or delete."""
         found = self.found
-        word = "update" if verb == "patch" else verb
         regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
         what = f"{word} Pod {member.name} in StatefulSet {found.name}"
-        return Write(
-            verb,
-            PODS,
-            found.namespace,
-            "" if verb == "create" else member.name,
-            body,
-            uid=member.pod.uid if member.pod else "",
-            group=self.group,
-            missing_ok=verb == "delete",
-            on_success=Event(regarding, f"Successful{word.title()}", f"{what} successful"),
-            on_failure=Event(regarding, f"Failed{word.title()}", f"{what} failed error: {{error}}", "Warning"),
+        if error:
+            return Event(regarding, f"Failed{word.title()}", f"{what} failed error: {error}", "Warning")
+        return Event(regarding, f"Successful{word.title()}", f"{what} successful")
+
+    def write(self, verb: Literal["create", "delete", "patch"], member: Member, group: int, body: Any = None) -> None:
+        """Adds a write to a pod, with its events."""
+        word = "update" if verb == "patch" else verb
+        self.plan.writes.append(
+            Write(
+                verb,
+                PODS,
+                self.found.namespace,
+                "" if verb == "create" else member.name,
+                body,
+                uid=member.pod.uid if member.pod else "",
+                group=group,
+                missing_ok=verb == "delete",
+                on_success=self.event(word, member),
+                on_failure=self.event(word, member, "{error}"),
+            )
         )
+
+    def delete(self, member: Member) -> None:
+        """Deletes a pod, but only when its claims have the right owners."""
+        self.write("delete", member, max(self.group, _FIRST + bool(self.owners.get(member.name))))
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -122,11 +134,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if not work.templates.get(current):
         current = newest.name
     work.kept, work.beyond = members(found, pods, current, newest.name)
-    _write_status(work, current, newest)
+    _protect(work)
     if _keep(work) and _shrink(work):
         _roll(work, newest.name)
+    plan.writes += (write for writes in work.owners.values() for write in writes)
+    _write_status(work, current, newest)
     live = {current, newest.name, *(member.template for member in (*work.kept, *work.beyond))}
-    plan.writes += _revisions.forget(found, revisions, live)
+    plan.writes += _revisions.forget(found, [row for row in revisions if row.name not in live], (), _FIRST)
     return plan
 
 
@@ -136,17 +150,29 @@ def _claim(work: _Work) -> list[Pod]:
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
     for pod in beside(found, lens.controlled_by(found.uid)):
-        if pod.uid not in strays and ordinal_of(found, pod) is not None:
+        if pod.uid not in strays and ordinal_of(found, pod.name) is not None:
             pods.append(pod)
         elif found.deleted is None:
             work.plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
     if found.deleted is None:
         orphans = lens.orphans(found.selector, found.namespace)
-        fitting = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod) is not None)
+        fitting = (pod for pod in orphans if pod.deleted is None and ordinal_of(found, pod.name) is not None)
         for pod in adoptable(work.views, STATEFUL_SETS, found, fitting):
             work.plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, found.reference()))
             pods.append(pod)
     return pods
+
+
+def _protect(work: _Work) -> None:
+    """Claims that are to be retained lose their owners at once, whichever pod an ordered set is waiting for."""
+    views, found = work.views, work.found
+    if not found.claims:
+        return
+    for member in claims.wrongly_owned(views, found):
+        work.owners[member.name] = claims.protect(views, found, member, True, _FIRST)
+    for beyond, some in ((False, work.kept), (True, work.beyond)):
+        for member in some:
+            work.owners[member.name] = claims.protect(views, found, member, beyond, _FIRST)
 
 
 def _keep(work: _Work) -> bool:
@@ -156,17 +182,14 @@ def _keep(work: _Work) -> bool:
     for member in work.kept:
         pod = member.pod
         if pod is None:
-            claim = claims.leaving(work.views, found, member) if found.claims else ""
-            if claim:
-                work.plan.report.append(f"{member.name} waits until the claim {claim} is gone")
-                work.look_again(_CLAIM_PERIOD)
-            else:
+            if _may_create(work, member):
+                _retain(work, member, beyond=False)
                 missing.append(member)
-        elif pod.phase in ("Succeeded", "Failed"):
+        elif pod.ended:
             if pod.deleted is None:
-                work.add(work.write("delete", member))
+                work.delete(member)
         else:
-            _mend(work, member, beyond=False)
+            _mend(work, member, pod)
             if not found.ordered or not work.unavailable(member):
                 continue
             work.plan.report.append(f"waiting for {member.name} to be available")
@@ -177,49 +200,76 @@ def _keep(work: _Work) -> bool:
     return True
 
 
-def _mend(work: _Work, member: Member, *, beyond: bool) -> None:
-    """Repairs of an existing pod: its claims, their owners, the labels with its ordinal."""
-    found, pod = work.found, member.pod
-    if pod is None:
+def _may_create(work: _Work, member: Member) -> bool:
+    claim = claims.leaving(work.views, work.found, member)
+    if claim is None:
+        return True
+    if claim.deleted:
+        work.plan.events.append(work.event("create", member, f"pvc {claim.name} is being deleted"))
+    work.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
+    # A claim without the set's labels wakes nobody. The pause doubles, which also limits the events.
+    waited = (work.now - (parse_time(claim.deleted) or work.now)).total_seconds()
+    work.look_again(min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
+    return False
+
+
+def _mend(work: _Work, member: Member, pod: Pod) -> None:
+    """Repairs of a wanted pod: its claims, their owners, the labels with its ordinal."""
+    if pod.phase == "Pending":
+        work.plan.writes += claims.missing(work.views, work.found, member, _FIRST)
+    _retain(work, member, beyond=False)
+    if not has_identity(pod):
+        work.write("patch", member, _FIRST, {"metadata": {"labels": identity(member)}})
+
+
+def _retain(work: _Work, member: Member, *, beyond: bool) -> None:
+    """Applies the retention policy to a member's claims. A conflict is not reported again while the pod runs."""
+    views, found = work.views, work.found
+    if not found.claims:
         return
-    if found.claims:
-        if pod.phase == "Pending" and not beyond:
-            work.add(*claims.missing(work.views, found, member, work.group))
-        work.add(*claims.retain(work.views, found, member, beyond, work.group))
-    if not beyond and not has_identity(pod):
-        work.add(work.write("patch", member, {"metadata": {"labels": identity(member)}}))
+    writes = work.owners[member.name] = claims.retain(views, found, member, beyond, _FIRST)
+    if writes:
+        claims.confirm(views, found)
+    if writes or member.pod is None or member.pod.phase == "Pending":
+        work.plan.events += claims.conflicts(views, found, member)
 
 
 def _create(work: _Work, missing: Sequence[Member]) -> None:
-    """Each pod after its claims; many pods in growing batches."""
-    found = work.found
-    if found.claims:
-        work.add(*(write for member in missing for write in claims.missing(work.views, found, member, work.group)))
-    first = work.group
-    for member, batch in zip(missing, slow_start(len(missing)), strict=True):
-        work.group = first + batch
-        work.plan.writes.append(work.write("create", member, make(found, member, work.templates[member.template])))
-    work.group += 1
+    """In growing batches, each pod after its claims. A failure ends the plan, so the pods go last whose name is taken,
+    or whose claims a quota may refuse."""
+    views, found = work.views, work.found
+
+    def obstacles(member: Member) -> tuple[bool, bool]:
+        return views[Pod].get(found.namespace, member.name) is not None, not claims.complete(views, found, member)
+
+    batches = zip(slow_start(len(missing)), sorted(missing, key=obstacles), strict=True)
+    for _, pairs in groupby(batches, key=lambda pair: pair[0]):
+        batch = [member for _, member in pairs]
+        if new := [write for member in batch for write in claims.missing(views, found, member, work.group)]:
+            work.plan.writes += new
+            work.group += 1
+        for member in batch:
+            work.write("create", member, work.group, make(found, member, work.templates[member.template]))
+        work.group += 1
 
 
 def _shrink(work: _Work) -> bool:
     """Delete pods beyond the last ordinal; False: an ordered set waits for one of them."""
     found = work.found
     for member in work.beyond:
-        _mend(work, member, beyond=True)
+        _retain(work, member, beyond=True)
     # An ordered set deletes no pod while another one is unavailable, unless it is that one.
     unavailable = next((one for one in (*work.kept, *reversed(work.beyond)) if work.unavailable(one)), None)
-    gone = []
     for member in work.beyond:
         leaves = member.pod is not None and member.pod.deleted is not None
         if not leaves and (not found.ordered or not work.unavailable(member) or member is unavailable):
-            gone.append(work.write("delete", member))
+            if claims.deleted_with_pods(found):
+                claims.confirm(work.views, found)
+            work.delete(member)
+        elif found.ordered:
+            work.plan.report.append(f"waiting for {member.name}")
         if found.ordered:
-            work.add(*gone)
-            if not gone:
-                work.plan.report.append(f"waiting for {member.name}")
             return False
-    work.add(*gone)
     return True
 
 
@@ -230,10 +280,11 @@ def _roll(work: _Work, update: str) -> None:
         return
     for member in reversed(work.kept[found.partition or 0 :]):
         pod = member.pod
-        if pod is None or pod.phase in ("Succeeded", "Failed"):
+        if pod is None or pod.ended:
             return
         if member.template != update and pod.deleted is None:
-            work.add(work.write("delete", member))
+            work.delete(member)
+            work.replaced = member
             return
         if work.unavailable(member):
             work.plan.report.append(f"waiting for {member.name} to be available")
@@ -248,7 +299,8 @@ def _write_status(work: _Work, current: str, newest: Newest) -> None:
     waits = [work.wait(pod) for pod in ready]
     if later := [wait for wait in waits if wait]:
         work.look_again(min(later) + 0.01)
-    staying = [member.template for member, pod in pods if pod.deleted is None]
+    # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
+    staying = [member.template for member, pod in pods if pod.deleted is None and member is not work.replaced]
     status: Object = {
         "observedGeneration": found.generation or 0,
         "replicas": len(pods),
@@ -261,7 +313,7 @@ def _write_status(work: _Work, current: str, newest: Newest) -> None:
         "collisionCount": newest.collisions,
     }
     counts = {status[count] for count in ("replicas", "readyReplicas", "updatedReplicas")}
-    if found.rolling and counts == {found.replicas}:
+    if counts == {found.replicas}:
         status |= {"currentReplicas": status["updatedReplicas"], "currentRevision": newest.name}
     if any((before.get(name) or type(value)()) != value for name, value in status.items()):
         work.plan.writes.append(
@@ -284,13 +336,13 @@ CONTROLLER = Controller(
     account="statefulset-controller",
     watches=(
         Watch(STATEFUL_SETS, StatefulSet, (Itself(),)),
-        Watch(CONTROLLER_REVISIONS, Revision, (ItsController(STATEFUL_SETS.kind),), labels=True),
-        Watch(CLAIMS, Claim),
+        _revisions.watch(STATEFUL_SETS, StatefulSet),
+        Watch(CLAIMS, Claim, (SelectedBy(StatefulSet, "spec.selector"), ItsController(STATEFUL_SETS.kind))),
         Watch(
             PODS,
             Pod,
             (
-                ItsController(STATEFUL_SETS.kind),
+                ItsController(STATEFUL_SETS.kind, fields=(*paths_of(Pod), "metadata.ownerReferences")),
                 SelectedBy(
                     StatefulSet, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences")
                 ),

@@ -16,8 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
 from knarr.controllers import daemonset
-from knarr.controllers._daemonset.nodes import Choice, DaemonSet, Node
-from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
+from knarr.controllers._daemonset.nodes import GENERATION, REVISION, Choice, DaemonSet, Node
+from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS, format_time
 from support import World, make_ready, settle
 
 LABELS = {"app": "logs"}
@@ -50,7 +50,20 @@ def world(count: int, *args: Any, **spec: Any) -> World:
 
 
 def change(w: World, *args: Any, **spec: Any) -> None:
-    w.put(DAEMON_SETS, w.of(DAEMON_SETS)[0] | {"spec": body(*args, **spec)["spec"]})
+    set_spec(w, **body(*args, **spec)["spec"])
+
+
+def set_spec(w: World, **spec: Any) -> None:
+    """Like the server, this counts the template's generations."""
+    found = w.of(DAEMON_SETS)[0]
+    spec = found["spec"] | spec
+    generation = int(found["metadata"]["annotations"][GENERATION]) + (spec["template"] != found["spec"]["template"])
+    meta = found["metadata"] | {"annotations": {GENERATION: str(generation)}}
+    w.put(DAEMON_SETS, found | {"metadata": meta, "spec": spec})
+
+
+def uids(w: World) -> set[str]:
+    return {pod["metadata"]["uid"] for pod in w.of(PODS)}
 
 
 def status(w: World) -> Object:
@@ -117,7 +130,7 @@ def test_each_node_gets_a_pod_that_asks_for_it() -> None:
 )
 def test_which_nodes_fit(found: Object, pod: Object, wanted: tuple[bool, bool]) -> None:
     """(whether a pod is created there, whether an existing one stays)."""
-    row = DaemonSet("n", "logs", "u", 1, None, 1, None, None, body(**pod)["spec"], None)
+    row = DaemonSet("n", "logs", "u", 1, None, 1, None, None, body(**pod)["spec"], None, None)
     meta = found["metadata"]
     assert Choice(row).wants(Node("", meta["name"], "u", 1, meta["labels"], found["spec"]["taints"])) == wanted
 
@@ -157,8 +170,7 @@ def test_with_surge_the_new_pod_comes_first() -> None:
 def test_on_delete_replaces_what_somebody_deletes() -> None:
     w = world(2)
     settle(w)
-    found = w.of(DAEMON_SETS)[0]
-    w.put(DAEMON_SETS, found | {"spec": body("b")["spec"] | {"updateStrategy": {"type": "OnDelete"}}})
+    set_spec(w, template=body("b")["spec"]["template"], updateStrategy={"type": "OnDelete"})
     settle(w)
     assert placed(w) == {"n0": ["a"], "n1": ["a"]}
     first = w.of(PODS)[0]
@@ -194,6 +206,116 @@ def test_pods_of_a_node_that_is_gone_are_not_waited_for() -> None:
     w.remove(NODES, "", "n0")
     w.settle()
     assert len(w.of(PODS)) == 1 and status(w)["desiredNumberScheduled"] == 1
+
+
+def test_an_unbound_pod_of_a_lost_node_is_deleted_only_once() -> None:
+    w = world(1)
+    w.settle()
+    (pod,) = w.of(PODS)
+    w.put(PODS, pod | {"metadata": pod["metadata"] | {"finalizers": ["example.com/hold"]}})
+    w.remove(NODES, "", "n0")
+    w.step("daemonset", "n/logs")
+    assert "deletionTimestamp" in w.of(PODS)[0]["metadata"]
+    assert w.plan("daemonset", "n/logs").writes == []
+
+
+def test_a_surge_wakes_up_when_the_new_pod_becomes_available() -> None:
+    w = world(1, "a", 0, 1)
+    set_spec(w, minReadySeconds=60)
+    settle(w)
+    w.now += timedelta(seconds=100)
+    change(w, "b", 0, 1)
+    w.settle()
+    make_ready(w)
+    new = w.of(PODS)[1]
+    ready = {"type": "Ready", "status": "True", "lastTransitionTime": format_time(w.now)}
+    w.put(PODS, new | {"status": {"phase": "Running", "conditions": [ready]}})
+    w.settle()
+    assert placed(w) == {"n0": ["a", "b"]}
+    wait = w.plan("daemonset", "n/logs").requeue_after
+    assert wait is not None and 59 < wait < 61
+    w.now += timedelta(seconds=wait)
+    w.step("daemonset", "n/logs")
+    settle(w)
+    assert placed(w) == {"n0": ["b"]}
+
+
+def test_a_new_hash_of_the_same_generation_restarts_no_pod() -> None:
+    """As when an upgrade gives the template a new default."""
+    w = world(2)
+    settle(w)
+    before = uids(w)
+    w.put(DAEMON_SETS, w.of(DAEMON_SETS)[0] | {"spec": body(dnsPolicy="ClusterFirst")["spec"]})
+    settle(w)
+    assert len(w.of(CONTROLLER_REVISIONS)) == 2
+    assert uids(w) == before and status(w)["updatedNumberScheduled"] == 2
+
+
+def test_adopted_pods_are_updated_although_their_generation_is_equal() -> None:
+    w = world(2)
+    settle(w)
+    w.remove(DAEMON_SETS, "n", "logs")
+    for resource in (PODS, CONTROLLER_REVISIONS):
+        for item in w.of(resource):
+            w.put(resource, item | {"metadata": item["metadata"] | {"ownerReferences": []}})
+    w.now += timedelta(seconds=1)
+    w.put(DAEMON_SETS, body("b"))
+    settle(w)
+    assert placed(w) == {"n0": ["b"], "n1": ["b"]}
+
+
+def test_duplicate_revisions_are_merged_without_a_restart() -> None:
+    w = world(2)
+    settle(w)
+    before, (first,) = uids(w), w.of(CONTROLLER_REVISIONS)
+    for pod in w.of(PODS):
+        labels = pod["metadata"]["labels"] | {"pod-template-generation": "0"}
+        w.put(PODS, pod | {"metadata": pod["metadata"] | {"labels": labels}})
+    meta = {"name": "logs-twin", "namespace": "n", "labels": LABELS | {REVISION: "twin"}}
+    w.put(CONTROLLER_REVISIONS, first | {"metadata": meta, "revision": 2})
+    settle(w)
+    assert [row["metadata"]["name"] for row in w.of(CONTROLLER_REVISIONS)] == ["logs-twin"]
+    assert uids(w) == before and {pod["metadata"]["labels"][REVISION] for pod in w.of(PODS)} == {"twin"}
+
+
+def test_a_revision_in_use_is_kept_and_counts_towards_the_limit() -> None:
+    w = world(1)
+    for image in "abcd":
+        template = body(image)["spec"]["template"]
+        set_spec(w, template=template, updateStrategy={"type": "OnDelete"}, revisionHistoryLimit=2)
+        settle(w)
+    assert [row["revision"] for row in w.of(CONTROLLER_REVISIONS)] == [1, 3, 4]
+
+
+def test_old_pods_that_are_not_ready_go_first_and_spare_the_healthy_ones() -> None:
+    w = world(4, unavailable=2)
+    settle(w)
+    for pod in w.of(PODS)[1:]:
+        w.put(PODS, pod | {"status": {"phase": "Running"}})
+    change(w, "b", unavailable=2)
+    w.settle()
+    assert ["deletionTimestamp" in pod["metadata"] for pod in w.of(PODS)] == [False, True, True, True]
+
+
+def test_with_surge_a_tainted_node_keeps_its_old_pod_until_the_others_are_available() -> None:
+    w = world(1, "a", 0, 1)
+    settle(w)
+    w.put(NODES, node("n0", ("broken", "NoSchedule")))
+    w.put(NODES, node("n1"))
+    change(w, "b", 0, 1)
+    w.settle()
+    assert len(w.of(PODS)) == 2 and not any("deletionTimestamp" in pod["metadata"] for pod in w.of(PODS))
+    settle(w)
+    assert placed(w) == {"n1": ["b"]}
+
+
+def test_a_succeeded_pod_is_replaced() -> None:
+    w = world(1)
+    settle(w)
+    before = uids(w)
+    w.put(PODS, w.of(PODS)[0] | {"status": {"phase": "Succeeded"}})
+    settle(w)
+    assert len(uids(w) - before) == 1 and "SucceededDaemonPod" in dict(w.events)
 
 
 @settings(max_examples=60, deadline=None)

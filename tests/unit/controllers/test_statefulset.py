@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
 from knarr.codec import json_dumps
 from knarr.controllers import _revisions, statefulset
 from knarr.controllers.runtime.objects import CLAIMS, CONTROLLER_REVISIONS, PODS, STATEFUL_SETS
@@ -130,6 +130,79 @@ def test_on_delete_replaces_what_somebody_deletes() -> None:
     w.remove(PODS, "n", "db-0")
     settle(w)
     assert images(w) == {"db-0": "b", "db-1": "a"}
+    assert w.of(STATEFUL_SETS)[0]["status"]["currentRevision"] == w.of(CONTROLLER_REVISIONS)[0]["metadata"]["name"]
+    w.remove(PODS, "n", "db-1")
+    settle(w)
+    status = w.of(STATEFUL_SETS)[0]["status"]
+    assert (status["currentRevision"], status["currentReplicas"]) == (status["updateRevision"], 2), "it is complete"
+
+
+def test_without_a_partition_a_pod_that_ends_at_once_comes_back_updated() -> None:
+    """`type: RollingUpdate` alone gets no default partition."""
+    strategy = {"type": "RollingUpdate"}
+    w = world(2, updateStrategy=strategy)
+    settle(w)
+    change(w, 2, "b", updateStrategy=strategy)
+    w.step("statefulset", "n/db")
+    w.end(pod(w, "db-1"))
+    w.settle()
+    assert images(w) == {"db-0": "a", "db-1": "b"}
+
+
+def test_a_pod_whose_name_is_taken_does_not_hold_up_parallel_ones() -> None:
+    w = world(3, podManagementPolicy="Parallel")
+    w.put(PODS, {"metadata": {"name": "db-0", "namespace": "n"}, "spec": {}})
+    w.step("statefulset", "n/db")
+    assert names(w) == ["db-0", "db-1", "db-2"]
+
+
+def test_a_pod_with_a_timestamp_in_its_name_is_no_member() -> None:
+    w = world(1)
+    w.put(PODS, {"metadata": {"name": "db-20260101120000", "namespace": "n", "labels": LABELS}, "spec": {}})
+    settle(w)
+    assert names(w) == ["db-0", "db-20260101120000"]
+
+
+def disown(w: World, resource: Resource) -> None:
+    for item in w.of(resource):
+        w.put(resource, item | {"metadata": item["metadata"] | {"ownerReferences": []}})
+
+
+def test_a_set_that_is_created_again_keeps_its_pods_while_their_revision_is_not_yet_orphaned() -> None:
+    w = world(2)
+    settle(w)
+    before = [one["metadata"]["uid"] for one in w.of(PODS)]
+    w.remove(STATEFUL_SETS, "n", "db")
+    disown(w, PODS)
+    new = w.put(STATEFUL_SETS, body(2))
+    settle(w)
+    assert [one["metadata"]["uid"] for one in w.of(PODS)] == before
+    disown(w, CONTROLLER_REVISIONS)
+    w.settle()
+    (revision,) = w.of(CONTROLLER_REVISIONS)
+    assert revision["metadata"]["ownerReferences"][0]["uid"] == new["metadata"]["uid"]
+
+
+def test_a_revision_that_is_deleted_with_an_earlier_set_is_created_again() -> None:
+    w = world(0)
+    w.settle()
+    w.remove(STATEFUL_SETS, "n", "db")
+    w.put(STATEFUL_SETS, body(0))
+    w.settle()
+    name = w.of(STATEFUL_SETS)[0]["status"]["updateRevision"]
+    w.remove(CONTROLLER_REVISIONS, "n", name)
+    w.settle()
+    assert [row["metadata"]["name"] for row in w.of(CONTROLLER_REVISIONS)] == [name]
+
+
+def test_a_revision_of_an_older_kubernetes_stands_for_the_same_template() -> None:
+    w = world(1)
+    data = _revisions.data_of(body(1)["spec"]["template"])
+    data["spec"]["template"]["metadata"]["creationTimestamp"] = None
+    meta = {"name": "db-old", "namespace": "n", "labels": LABELS}
+    w.put(CONTROLLER_REVISIONS, {"metadata": meta, "data": data, "revision": 1})
+    settle(w)
+    assert len(w.of(CONTROLLER_REVISIONS)) == 1 and w.of(STATEFUL_SETS)[0]["status"]["updateRevision"] == "db-old"
 
 
 def test_a_pod_that_has_ended_is_made_anew() -> None:

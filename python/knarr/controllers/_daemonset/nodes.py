@@ -16,6 +16,7 @@ from knarr.pods import Placement, daemon_spec
 
 REVISION: Final = "controller-revision-hash"
 GENERATION: Final = "deprecated.daemonset.template.generation"
+POD_GENERATION: Final = "pod-template-generation"
 _REQUIRED: Final = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
@@ -30,6 +31,7 @@ class DaemonSet(NamedTuple):
     selector: Annotated[dict[str, Any] | None, "spec.selector"]
     spec: Annotated[dict[str, Any] | None, "spec"]
     status: Annotated[dict[str, Any] | None, "status"]
+    created: Annotated[str | None, "metadata.creationTimestamp"]
 
     @property
     def template(self) -> dict[str, Any]:
@@ -112,7 +114,7 @@ def make(found: DaemonSet, digest: str, node: str) -> Object:
     pod = pod_of(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}
     if generation := (found.annotations or {}).get(GENERATION):
-        labels["pod-template-generation"] = generation
+        labels[POD_GENERATION] = generation
     pod["metadata"]["labels"] = labels
     pod["spec"] = daemon_spec(found.template, node)
     return pod

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, TypeAlias
 
-from knarr.controllers._daemonset.nodes import REVISION, DaemonSet, Pod
+from knarr.controllers._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
 #: The new pod of a node and its old one; None: there are several of a sort, and the surplus goes first.
 Pair: TypeAlias = tuple[Pod | None, Pod | None] | None
@@ -38,14 +38,22 @@ def surges(found: DaemonSet) -> bool:
     return scaled((found.rolling or {}).get("maxSurge"), 1) > 0
 
 
-def is_new(pod: Pod, digest: str) -> bool:
-    return (pod.labels or {}).get(REVISION) == digest
+def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
+    """Whether a pod has the current template. A hash can change without it, for example with a new default, so the
+    template's generation counts too, unless the pod is from an earlier set, which had its own generations."""
+    labels = pod.labels or {}
+    if labels.get(REVISION) == digest:
+        return True
+    generation = (found.annotations or {}).get(GENERATION)
+    return (
+        bool(generation) and labels.get(POD_GENERATION) == generation and (pod.created or "") >= (found.created or "")
+    )
 
 
-def _pair(pods: list[Pod], digest: str) -> Pair:
+def _pair(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
     alive = [pod for pod in pods if pod.deleted is None]
-    new = [pod for pod in alive if is_new(pod, digest)]
-    old = [pod for pod in alive if not is_new(pod, digest)]
+    new = [pod for pod in alive if is_new(found, pod, digest)]
+    old = [pod for pod in alive if not is_new(found, pod, digest)]
     if len(new) > 1 or len(old) > 1:
         return None
     return (new[0] if new else None), (old[0] if old else None)
@@ -55,7 +63,7 @@ def replace(found: DaemonSet, on_nodes: Mapping[str, list[Pod]], wanted: set[str
     """The next step. on_nodes: the pods of each node; wanted: the nodes that should have one."""
     bounds = found.rolling or {}
     unavailable, surge = (scaled(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge"))
-    pairs = {node: _pair(on_nodes.get(node, []), digest) for node in sorted(wanted | on_nodes.keys())}
+    pairs = {node: _pair(found, on_nodes.get(node, []), digest) for node in sorted(wanted | on_nodes.keys())}
 
     def available(pod: Pod | None) -> bool:
         return pod is not None and pod.wait(found, now) == 0.0

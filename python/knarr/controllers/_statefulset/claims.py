@@ -8,13 +8,20 @@ kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}
 
 from __future__ import annotations
 
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
-from knarr.controllers._statefulset.pods import Member, StatefulSet
-from knarr.controllers.runtime.declare import Views
+from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._statefulset.pods import Member, StatefulSet, ordinal_of
+from knarr.controllers.runtime.declare import Outdated, Question, Views
 from knarr.controllers.runtime.objects import CLAIMS, PODS, STATEFUL_SETS, controller_reference
 from knarr.controllers.runtime.plan import Event, Write, reference
+
+_CONFLICT: Final = (  # as Kubernetes spells it
+    "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, "
+    "the retention policy is ignored for this claim"
+)
 
 
 class Claim(NamedTuple):
@@ -47,6 +54,11 @@ def missing(views: Views, found: StatefulSet, member: Member, group: int) -> lis
         metadata: Object = {field: given[field] for field in ("annotations", "finalizers") if given.get(field)}
         metadata["name"] = name
         metadata["labels"] = {**(given.get("labels") or {}), **((found.selector or {}).get("matchLabels") or {})}
+        owners = list(given.get("ownerReferences") or ())
+        if _policy(found, "whenDeleted") and not any(owner.get("controller") for owner in owners):
+            owners.append(found.reference())
+        if owners:
+            metadata["ownerReferences"] = owners
         body = {"apiVersion": "v1", "kind": CLAIMS.kind, "metadata": metadata, "spec": template["spec"]}
         of = f"Pod {member.name} in StatefulSet {found.name}"
         made = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
@@ -66,40 +78,82 @@ def missing(views: Views, found: StatefulSet, member: Member, group: int) -> lis
     return writes
 
 
-def leaving(views: Views, found: StatefulSet, member: Member) -> str:
-    """The name of a claim that is being deleted, and that a new pod must not use; "" for none."""
-    for claim in _existing(views, found, member):
-        of_old_pod = any(_is(owner, PODS.api_version, PODS.kind, member.name) for owner in claim.owners or ())
-        if claim.deleted or (of_old_pod and _policy(found, "whenScaled")):
-            return claim.name
-    return ""
+def complete(views: Views, found: StatefulSet, member: Member) -> bool:
+    return len(_existing(views, found, member)) == len(found.claims)
+
+
+def leaving(views: Views, found: StatefulSet, member: Member) -> Claim | None:
+    """A claim that a new pod must not use, because its data would be lost: it is being deleted, or the garbage
+    collector is about to delete it."""
+    claims = _existing(views, found, member)
+    return next((claim for claim in claims if claim.deleted or _has_former_owner(found, member, claim)), None)
 
 
 def retain(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
-    """Sets the owners with which the claims of a pod are deleted. beyond: the pod is being scaled down."""
+    """Sets the owners with which the claims of a pod are deleted. beyond: the pod is being scaled down. A claim with
+    another controller gets no second one."""
+    if beyond and _policy(found, "whenScaled"):
+        ours = [controller_reference(PODS, member.name, member.pod.uid)] if member.pod else []
+    else:
+        ours = [found.reference()] if _policy(found, "whenDeleted") else []
     writes = []
-    for claim in _existing(views, found, member):
-        owners = _owners(found, member, beyond, claim.owners or [])
-        if owners is not None:
-            kept = {owner["uid"] for owner in owners}
-            gone = [
-                {"$patch": "delete", "uid": owner["uid"]} for owner in claim.owners or () if owner["uid"] not in kept
-            ]
-            writes.append(
-                Write(
-                    "patch",
-                    CLAIMS,
-                    claim.namespace,
-                    claim.name,
-                    {"metadata": {"ownerReferences": [*owners, *gone]}},
-                    patch_type="strategic",
-                    uid=claim.uid,
-                    revision=claim.revision,
-                    group=group,
-                    missing_ok=True,
-                )
-            )
+    for claim in _managed(views, found, member):
+        others = _other_owners(found, member, claim)
+        controlled = any(owner.get("controller") for owner in others)
+        writes += _set_owners(claim, others if controlled else others + ours, group)
     return writes
+
+
+def protect(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+    """Removes the owners that the policy does not allow any more, and adds none."""
+    forbidden = set() if _policy(found, "whenDeleted") else {found.uid}
+    if member.pod and not (beyond and _policy(found, "whenScaled")):
+        forbidden.add(member.pod.uid)
+    writes = []
+    for claim in _managed(views, found, member):
+        writes += _set_owners(claim, [owner for owner in claim.owners or () if owner["uid"] not in forbidden], group)
+    return writes
+
+
+def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
+    """The ordinals whose claims would be deleted with the set, although its policy now retains them. Their pods, which
+    may have been scaled down long ago, are not looked up."""
+    if _policy(found, "whenDeleted"):
+        return []
+    prefixes = [f"{template['metadata']['name']}-" for template in found.claims]
+    ordinals = {
+        ordinal
+        for claim in beside(found, views[Claim].controlled_by(found.uid))
+        for prefix in prefixes
+        if claim.name.startswith(prefix) and (ordinal := ordinal_of(found, claim.name[len(prefix) :])) is not None
+    }
+    return [Member(ordinal, f"{found.name}-{ordinal}", None, "") for ordinal in sorted(ordinals)]
+
+
+def conflicts(views: Views, found: StatefulSet, member: Member) -> list[Event]:
+    """A warning for each claim to which a policy Delete cannot be applied."""
+    if not _policy(found, "whenDeleted") and not _policy(found, "whenScaled"):
+        return []
+    regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
+    return [
+        Event(regarding, "ConflictingController", _CONFLICT.format(claim.name), "Warning")
+        for claim in _existing(views, found, member)
+        if _has_former_owner(found, member, claim)
+        or any(owner.get("controller") for owner in _other_owners(found, member, claim))
+    ]
+
+
+def deleted_with_pods(found: StatefulSet) -> bool:
+    return bool(found.claims) and _policy(found, "whenScaled")
+
+
+def confirm(views: Views, found: StatefulSet) -> None:
+    """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
+    or a deletion that orphans the claims, and their data cannot be brought back."""
+    adoptable(views, STATEFUL_SETS, found, [found])
+    (live,) = views.ask(Question(STATEFUL_SETS.path(found.namespace, found.name)))
+    if isinstance(live, ApiError) or live["metadata"].get("generation") != found.generation:
+        raise Outdated
 
 
 def _policy(found: StatefulSet, when: str) -> bool:
@@ -107,31 +161,51 @@ def _policy(found: StatefulSet, when: str) -> bool:
     return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
 
 
-def _is(owner: Object, api_version: str, kind: str, name: str) -> bool:
-    return (owner.get("apiVersion"), owner.get("kind"), owner.get("name")) == (api_version, kind, name)
+def _our_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
+    """The uid of the set or the pod, if the reference has its kind and name; "" for a pod that does not exist."""
+    named = (owner.get("apiVersion"), owner.get("kind"), owner.get("name"))
+    if named == (STATEFUL_SETS.api_version, STATEFUL_SETS.kind, found.name):
+        return found.uid
+    if named == (PODS.api_version, PODS.kind, member.name):
+        return member.pod.uid if member.pod else ""
+    return None
 
 
-def _owners(found: StatefulSet, member: Member, beyond: bool, owners: list[Object]) -> list[Object] | None:
-    """The new owners of a claim; None: no change. The claim of an earlier set or pod with the same name is ignored, and
-    a claim with another controller gets no second one."""
-    pod_uid = member.pod.uid if member.pod else ""
-    others = []
-    for owner in owners:
-        of_set = _is(owner, STATEFUL_SETS.api_version, STATEFUL_SETS.kind, found.name)
-        of_pod = _is(owner, PODS.api_version, PODS.kind, member.name)
-        if (of_set and owner["uid"] != found.uid) or (of_pod and owner["uid"] != pod_uid):
-            return None
-        if not of_set and not of_pod:
-            others.append(owner)
-    with_pod = beyond and _policy(found, "whenScaled")
-    wanted = list(others)
-    if not any(owner.get("controller") for owner in others):
-        if with_pod and pod_uid:
-            wanted.append(controller_reference(PODS, member.name, pod_uid))
-        elif not with_pod and _policy(found, "whenDeleted"):
-            wanted.append(found.reference())
+def _other_owners(found: StatefulSet, member: Member, claim: Claim) -> list[Object]:
+    return [owner for owner in claim.owners or () if _our_uid(found, member, owner) is None]
+
+
+def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
+    """Whether it belongs to an earlier set or pod with the same name."""
+    return any(_our_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
+
+
+def _managed(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
+    """The claims whose owners may be changed. Those with a former owner are left to the garbage collector."""
+    return [claim for claim in _existing(views, found, member) if not _has_former_owner(found, member, claim)]
+
+
+def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:
+    """One patch, or none if the claim has these owners."""
 
     def brief(references: list[Object]) -> list[tuple[str, bool]]:
         return sorted((owner["uid"], bool(owner.get("controller"))) for owner in references)
 
-    return None if brief(wanted) == brief(owners) else wanted
+    if brief(owners) == brief(claim.owners or []):
+        return []
+    kept = {owner["uid"] for owner in owners}
+    gone = [{"$patch": "delete", "uid": owner["uid"]} for owner in claim.owners or () if owner["uid"] not in kept]
+    return [
+        Write(
+            "patch",
+            CLAIMS,
+            claim.namespace,
+            claim.name,
+            {"metadata": {"ownerReferences": [*owners, *gone]}},
+            patch_type="strategic",
+            uid=claim.uid,
+            revision=claim.revision,
+            group=group,
+            missing_ok=True,
+        )
+    ]

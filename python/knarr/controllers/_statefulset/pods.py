@@ -18,6 +18,7 @@ REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"
 _INDEX: Final = "apps.kubernetes.io/pod-index"
 _MISSING_MAX: Final = 500  # pods created per reconcile; a set may have two billion replicas
+_ORDINAL_MAX: Final = 2**32  # the first ordinal and the size have 31 bits each
 _MEMBER: Final = re.compile(r"(.*)-(0|[1-9][0-9]*)")
 
 
@@ -75,6 +76,8 @@ class StatefulSet(NamedTuple):
 
 
 class Pod(NamedTuple):
+    """unscheduled: why it has no node. It changes when a claim disappears, even one without the set's labels."""
+
     namespace: str
     name: str
     uid: str
@@ -84,6 +87,11 @@ class Pod(NamedTuple):
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
+    unscheduled: Annotated[str | None, "status.conditions[type=PodScheduled].message"]
+
+    @property
+    def ended(self) -> bool:
+        return self.phase in ("Succeeded", "Failed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,17 +105,17 @@ class Member:
     template: str
 
 
-def ordinal_of(found: StatefulSet, pod: Pod) -> int | None:
-    """None: the pod's name does not match the set."""
-    parts = _MEMBER.fullmatch(pod.name)
-    return int(parts[2]) if parts and parts[1] == found.name else None
+def ordinal_of(found: StatefulSet, name: str) -> int | None:
+    """None: no pod of the set can have this name."""
+    parts = _MEMBER.fullmatch(name)
+    return int(parts[2]) if parts and parts[1] == found.name and int(parts[2]) < _ORDINAL_MAX else None
 
 
 def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> tuple[list[Member], list[Member]]:
     """(one for each ordinal that the set should have, those beyond, highest first). current, update: revisions. The
     partition decides which of them a missing pod gets or, without one, how many pods still have the current one.
     Of very many missing pods, only the first are included."""
-    by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod)) is not None}
+    by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:
         kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling else 0
