@@ -125,6 +125,21 @@ async def test_containers_get_the_group_of_their_persistent_volume(node, monkeyp
     assert created.await_args.args[1].security.supplemental_groups == (7, 1234)
 
 
+async def test_a_pod_waits_for_a_volume_of_another_node_until_the_labels_match(node, monkeypatch) -> None:
+    term = {"matchExpressions": [{"key": "disk", "operator": "In", "values": ["7"]}]}
+    volume = {"metadata": {"name": "pv"}, "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}}
+    monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value=volume))
+    created = spy(node, "create_container")
+    node.run("p", {}, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "d"}}])
+    cause = 'NodeAffinity check failed for PersistentVolume "pv": no matching NodeSelectorTerms'
+    await node.until_event("p", "Warning", "FailedMount", f'MountVolume.SetUp failed for volume "v" : {cause}')
+    assert not created.await_count
+    labelled = copy.deepcopy(node.api.get("nodes", node.agent.config.node_name))
+    labelled["metadata"]["labels"]["disk"] = "7"
+    node.api.put("nodes", labelled)
+    await node.until_ready("p")
+
+
 async def test_a_claim_is_in_use_while_another_pod_runs_with_it(node, monkeypatch) -> None:
     monkeypatch.setattr("knarr.agent.pods.actions.volume_of", AsyncMock(return_value={"spec": {}}))
     for name in ("database", "backup"):

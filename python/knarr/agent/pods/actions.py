@@ -24,7 +24,7 @@ from .observed import CrashBackoff, Failure, Rejection, deleting
 from .pleg import SETTLE_SECONDS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir, referenced
 from .probes import ContainerProbes
-from .referenced_objects import sources, volume_of
+from .referenced_objects import check_node_affinity, sources, volume_of
 from .resize_actions import Resizer
 from .resources import pod_limits
 from .shared import Shared
@@ -102,7 +102,10 @@ class PodActions:
             return await shared.tokens.get(self.pod, audience, seconds)
 
         async def volume(claim: str) -> Mapping[str, Any]:
-            return await volume_of(shared.client, self.pod, claim)
+            found = await volume_of(shared.client, self.pod, claim)
+            if not context.has_started():  # a pod keeps the volumes that it has, whatever becomes of the labels
+                await check_node_affinity(shared.client, found, shared.facts().name)
+            return found
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
         warn = partial(self._tell, "Warning")

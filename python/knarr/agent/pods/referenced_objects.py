@@ -20,6 +20,7 @@ from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.kits.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
+from knarr.pods import Placement
 
 from ..volumes import Token, VolumeError
 from .env import Sources
@@ -33,6 +34,7 @@ KINDS = {
 }
 CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
 VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
+NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 SERVICES = Resource("", "v1", "services", "Service")
 SERVICE_ACCOUNTS = Resource("", "v1", "serviceaccounts", "ServiceAccount")
 CLAIM_PROTECTION = "kubernetes.io/pvc-protection"
@@ -238,6 +240,21 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
     if (volume["spec"].get("claimRef") or {}).get("uid") != claim["metadata"]["uid"]:
         raise VolumeError(f'PVC {namespace}/{name}: the volume "{volume["metadata"]["name"]}" is another claim\'s')
     return volume
+
+
+async def check_node_affinity(client: Client, volume: Mapping[str, Any], node: str) -> None:
+    """Raises VolumeError if a PersistentVolume is not for this node. Its path may exist here too, with other data."""
+    required = (volume["spec"].get("nodeAffinity") or {}).get("required")
+    if not required:
+        return
+    failed = f'NodeAffinity check failed for PersistentVolume "{volume["metadata"]["name"]}"'
+    try:
+        labels = (await client.get(NODES, node))["metadata"].get("labels")
+    except ApiError as error:
+        raise VolumeError(f"{failed}: {error}") from None
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}
+    if not Placement({"affinity": affinity}).selects(node, labels):
+        raise VolumeError(f"{failed}: no matching NodeSelectorTerms")
 
 
 def sources(
