@@ -21,7 +21,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.agent.pods.env import ConfigError, Sources
 from knarr.agent.pods.referenced_objects import volume_of
-from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
+from knarr.agent.runtime import Device
+from knarr.agent.volumes import Context, MountLost, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import Budget, File
 from polling import DEADLINE_SECONDS, until
@@ -276,6 +277,28 @@ def test_a_subpath_is_bound_anew_when_it_leads_elsewhere(tmp_path: Path, monkeyp
             assert subpath.bind(volume, "a", place).read_bytes() == text
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="mknod needs root")
+def test_a_local_block_volume_is_the_device_that_its_link_names_now(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    link = tmp_path / "by-id"
+    for name in ("sdb", "sdc"):
+        os.mknod(tmp_path / name, stat.S_IFBLK, os.makedev(240, 0))
+    link.symlink_to("sdb")
+    source = {"local": {"path": str(link)}}
+    monkeypatch.setitem(globals(), "VOLUMES", {"raw": source | {"volumeMode": "Block"}, "files": source})
+    wanted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in ("raw", "files")]
+    volumes, errors = setup(context(tmp_path, Sources(), *wanted))
+    assert list(errors) == ["files"] and "is a block device: mount it" in errors["files"]
+    container = {"name": "c", "volumeDevices": [{"name": "raw", "devicePath": "/dev/data"}]}
+    assert volumes.container_devices(container) == (Device("/dev/data", str(tmp_path / "sdb"), "mrw"),)
+    link.unlink()
+    with pytest.raises(MountLost, match="does not exist"):
+        volumes.container_devices(container)
+    link.symlink_to("sdc")
+    assert volumes.container_devices(container)[0].host_path == str(tmp_path / "sdc")
+
+
 def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     data = tmp_path / "data"
     data.mkdir()
@@ -285,6 +308,7 @@ def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.M
         "gone": {"local": {"path": str(tmp_path / "elsewhere")}},
         "far": {"iscsi": {"targetPortal": "s"}, "claimRef": {}},
         "raw": {"local": {"path": str(data)}, "volumeMode": "Block"},
+        "raw-host": {"hostPath": {"path": str(data)}, "volumeMode": "Block"},
     }
     monkeypatch.setitem(globals(), "VOLUMES", bound)
     wanted = [{"name": name, "persistentVolumeClaim": {"claimName": name}} for name in (*bound, "free")]
@@ -293,7 +317,8 @@ def test_a_claim_is_the_path_of_its_volume(tmp_path: Path, monkeypatch: pytest.M
     assert errors == {
         "gone": f'local volume "pv-gone": path "{tmp_path}/elsewhere" does not exist',
         "far": "no volume plugin matched: iscsi",
-        "raw": 'claim "raw": block volumes need a CSI driver',
+        "raw": f'local volume "pv-raw": path "{data}" is not a block device',
+        "raw-host": 'claim "raw-host": a block volume must be a `local` or a CSI volume',
         "free": "PVC ns/free: it is not bound, or it is being deleted",
     }
     mounts = [{"name": name, "mountPath": f"/{name}"} for name in ("new", "old")]

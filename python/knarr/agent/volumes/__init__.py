@@ -217,6 +217,7 @@ class PodVolumes:
                 raise ConfigError(f'cannot find volume "{name}" to pass into container "{container["name"]}"')
             if not volume.is_block:
                 raise ConfigError(f"volume {name} has volumeMode Filesystem, but is specified in volumeDevices")
+            self._verify(name)
             made.append(Device(device["devicePath"], str(volume.path), "r" if volume.read_only else "mrw"))
         return tuple(made)
 

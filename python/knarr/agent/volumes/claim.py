@@ -1,5 +1,5 @@
-"""persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to: a path on this node, or a CSI or
-NFS volume.
+"""persistentVolumeClaim: mounts the PersistentVolume that the claim is bound to: a path or device of this node, or a
+CSI or NFS volume.
 
 The directory of a `local-path` volume is created at its first use, and never again; see local_volumes.py.
 """
@@ -72,8 +72,8 @@ class Claim:
         if self._ready:
             return
         spec: Mapping[str, Any] = self._volume["spec"]
-        if self.is_block and "csi" not in spec:
-            raise VolumeError(f'claim "{self._name}": block volumes need a CSI driver')
+        if self.is_block and not spec.keys() & {"csi", "local"}:
+            raise VolumeError(f'claim "{self._name}": a block volume must be a `local` or a CSI volume')
         if self._remote is not None:
             self._remote.setup()
             self.path, self.managed = self._remote.path, self._remote.managed
@@ -81,6 +81,8 @@ class Claim:
             source = HostPath(spec["hostPath"])
             source.setup()
             self.path = source.path
+        elif self.is_block:
+            self._find_device()
         elif "local" in spec:
             self.managed = not self.read_only
             self._setup_local()
@@ -104,7 +106,8 @@ class Claim:
         if isinstance(self._remote, CsiVolume):
             measured = await self._remote.statistics()
         else:
-            measured = await self._usage.measure(self.path) if self._ready and self._context.files else {}
+            has_files = self._ready and self._context.files and not self.is_block
+            measured = await self._usage.measure(self.path) if has_files else {}
         reference = {"name": self._name, "namespace": self._context.pod["metadata"]["namespace"]}
         return {**measured, "pvcRef": reference} if measured else {}
 
@@ -142,10 +145,22 @@ class Claim:
     def verify(self) -> None:
         """Before each container: a runtime would create a directory that has gone since the setup. Blocks. Raises
         VolumeError, OSError."""
-        if "local" in self.source:
+        if "local" in self.source and self.is_block:
+            self._find_device()
+        elif "local" in self.source:
             self._find_local(was_created=True)
         elif "hostPath" in self.source:
             HostPath(self.source["hostPath"]).verify()
+
+    def _find_device(self) -> None:
+        """Links such as those in /dev/disk/by-id are followed each time, because a disk may return under a new name."""
+        path = Path(self.source["local"]["path"])
+        if not path.is_block_device():
+            raise self._unfit(path, "is not a block device" if path.exists() else "does not exist")
+        self.path = path.resolve()
+
+    def _unfit(self, path: Path, problem: str) -> VolumeError:
+        return VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{path}" {problem}')
 
     def _find_local(self, was_created: bool) -> None:
         context, path, metadata = self._context, Path(self.source["local"]["path"]), self._volume["metadata"]
@@ -156,8 +171,10 @@ class Claim:
         is_provisioned = PROVISIONED_BY in annotations.items() and path.name == metadata["name"]
         if local is not None and (is_provisioned or local.owns(path)):
             path = local.open(path, Record.of(self.source), was_created or CREATED_ANNOTATION in annotations)
+        elif path.is_block_device():
+            raise self._unfit(path, "is a block device: mount it and name the directory, or use volumeMode Block")
         elif not path.is_dir():
-            raise VolumeError(f'local volume "{metadata["name"]}": path "{path}" does not exist')
+            raise self._unfit(path, "is not a directory" if path.exists() else "does not exist")
         self.path = path
 
     def _setup_local(self) -> None:
