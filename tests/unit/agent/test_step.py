@@ -133,6 +133,23 @@ def test_a_failed_init_container_ends_a_pod_that_never_restarts() -> None:
     check(subject, seen(ran("i", EXITED, 1)), steps.StopSandbox("s0"))
 
 
+def test_an_init_container_that_ran_out_of_memory_has_failed_whatever_its_exit_code() -> None:
+    killed = replace(ran("i", EXITED), reason="OOMKilled")
+    for policy in ("Always", "OnFailure"):
+        check(pod(init=(init("i"),), policy=policy), seen(killed), start("i", 1, 10))
+    subject = pod(init=(init("i"), init("j")), policy="Never")
+    check(subject, seen(killed), steps.StopSandbox("s0"))
+    assert pod_status(subject, seen(killed), Host(("10.9.9.9",)), NOW)["phase"] == "Failed"
+
+
+def test_a_pod_goes_on_if_it_learns_too_late_that_an_init_container_ran_out_of_memory() -> None:
+    killed = replace(ran("i", EXITED), reason="OOMKilled")
+    subject = pod(init=(init("i"), init("j")), policy="Never")
+    check(subject, seen(killed, ran("j", EXITED)), start("c"))
+    running = seen(killed, ran("j", EXITED), ran("c"))
+    assert pod_status(subject, running, Host(("10.9.9.9",)), NOW)["phase"] == "Running"
+
+
 def test_sidecars_start_before_and_are_restarted_always() -> None:
     subject = pod(init=(init("side", sidecar=True), init("i")), policy="Never")
     check(subject, seen(), start("side"))

@@ -19,6 +19,7 @@ from .resources import is_sidecar, qos_class
 
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
+OOM_KILLED = "OOMKilled"
 ENDED = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
@@ -45,6 +46,17 @@ def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest:
         return True
     policy = pod["spec"].get("restartPolicy", "Always")
     return policy == "Always" or (policy == "OnFailure" and newest.exit_code != 0)
+
+
+def has_init_failed(pod: Mapping[str, Any], name: str, observed: Observed) -> bool:
+    """Whether an init container that has exited has failed. If one of its processes ran out of memory it has, even with
+    exit code 0. A runtime may tell that only after the next container has begun, and then the pod goes on."""
+    newest = observed.newest(name)
+    if newest is None or newest.reason != OOM_KILLED or newest.exit_code != 0:
+        return newest is not None and newest.exit_code != 0
+    names = [each["name"] for each in (*pod["spec"]["initContainers"], *pod["spec"]["containers"])]
+    later = (observed.newest(each) for each in names[names.index(name) + 1 :])
+    return not any(each is not None and each.sandbox_id == newest.sandbox_id for each in later)
 
 
 def restart_count(container: Container) -> int:
@@ -132,7 +144,7 @@ def container_status(
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
             status["state"] = {"terminated": dict(before)}
-            if newest.reason == "OOMKilled":  # containerd may learn this after the exit
+            if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
         if len(found) > 1:
             status["lastState"] = _state(pod, found[1], host.runtime)
@@ -144,6 +156,8 @@ def container_status(
     failure = observed.failures.get(name)
     ended = (pod.get("status") or {}).get("phase") in ENDED
     restarts = should_restart(pod, container, newest)
+    has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
+    restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not deleting(pod))
     # It runs again although its policy says no. The API server would not let it leave the state terminated.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
@@ -153,7 +167,8 @@ def container_status(
             status["lastState"] = status["state"]
         waiting = {"reason": failure.reason, "message": failure.message} if failure else {"reason": CREATING}
         status["state"] = {"waiting": waiting}
-    _readiness(container, status, newest, observed, init)
+    if not has_failed:
+        _readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
         recursive = json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else []
         status["volumeMounts"] = [_mount_status(m, m["mountPath"] in recursive) for m in mounts]
@@ -195,10 +210,6 @@ def _readiness(
         status["ready"] = (status["state"].get("terminated") or {}).get("exitCode") == 0
 
 
-def _is_done(status: Mapping[str, Any]) -> bool:
-    return (status["state"].get("terminated") or {}).get("exitCode") == 0
-
-
 def phase(
     pod: Mapping[str, Any], init: Sequence[Mapping[str, Any]], main: Sequence[Mapping[str, Any]], terminal: bool
 ) -> str:
@@ -216,8 +227,7 @@ def phase(
         elif "running" in state:
             pending_init += 1
         elif "terminated" in state:
-            if state["terminated"]["exitCode"] != 0:
-                failed_init += 1
+            failed_init += not status["ready"]
         elif terminated := status["lastState"].get("terminated"):
             failed_init += 1 if terminated["exitCode"] != 0 else 0
         else:
@@ -280,7 +290,7 @@ def conditions(
     not_done = [
         s["name"]
         for c, s in zip(spec.get("initContainers", ()), init, strict=True)
-        if not (s["started"] if is_sidecar(c) else _is_done(s))
+        if not s["started" if is_sidecar(c) else "ready"]
     ]
     if which == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
@@ -359,7 +369,7 @@ def _terminate_waiting(pod: Mapping[str, Any], init: Sequence[dict[str, Any]], m
         before = (pod.get("status") or {}).get("conditions") or ()
         initialized = any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
     else:
-        initialized = not init or _is_done(init[-1])
+        initialized = not init or init[-1]["ready"]
     initialized = initialized or any(map(has_run, main))
     last_init = max((index for index, status in enumerate(init) if has_run(status)), default=0)
     for status in (*init[: last_init + 1], *(main if initialized else ())):

@@ -29,7 +29,7 @@ from ..runtime import Container, ContainerState, Sandbox
 from .observed import CrashBackoff, Failure, Observed, Rejection, deleting, seconds
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
-from .status import next_restart_count, restart_count, should_restart
+from .status import has_init_failed, next_restart_count, restart_count, should_restart
 
 CRASH_BACKOFF_FIRST = 10.0
 CRASH_BACKOFF_LAST = 300.0
@@ -303,7 +303,8 @@ def _init(
             continue
         if running:
             return False, actions, wake, waiting
-        if fresh and current is not None and current.state is ContainerState.EXITED and current.exit_code == 0:
+        has_exited = fresh and current is not None and current.state is ContainerState.EXITED
+        if has_exited and not has_init_failed(pod, name, observed):
             continue
         if fresh and current is not None and not should_restart_init(pod, current):
             return False, actions, wake, waiting
@@ -313,10 +314,10 @@ def _init(
 
 
 def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
-    """A failed init container is retried unless the restart policy is Never."""
+    """Whether an init container that has not succeeded is retried."""
     if current.state in (ContainerState.CREATED, ContainerState.UNKNOWN):
         return True
-    return current.exit_code != 0 and pod["spec"].get("restartPolicy", "Always") != "Never"
+    return bool(pod["spec"].get("restartPolicy", "Always") != "Never")
 
 
 def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
@@ -324,7 +325,7 @@ def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
         current = observed.newest(container["name"])
         if is_sidecar(container) or current is None or current.state is not ContainerState.EXITED:
             continue
-        if current.exit_code != 0 and not should_restart_init(pod, current):
+        if has_init_failed(pod, container["name"], observed) and not should_restart_init(pod, current):
             return True
     return False
 
