@@ -8,7 +8,9 @@ from contextlib import contextmanager
 from knarr.client import encryption_file
 from knarr.client.encryption_file import KeyFile
 from knarr.client.kube_file import KubeFileError
+from knarr.cluster import masters
 from knarr.cluster.config import Config
+from knarr.cluster.cures import JOIN_AS_MASTER
 from knarr.cluster.refusal import Refusal
 
 
@@ -17,11 +19,11 @@ def key_file(config: Config) -> KeyFile:
 
 
 @contextmanager
-def reporting_file_errors() -> Iterator[None]:
+def reporting_file_errors(hint: str = encryption_file.HINT) -> Iterator[None]:
     try:
         yield
     except KubeFileError as cause:
-        raise Refusal(str(cause), encryption_file.HINT) from None
+        raise Refusal(str(cause), hint) from None
 
 
 def check_key_file(config: Config) -> None:
@@ -31,9 +33,20 @@ def check_key_file(config: Config) -> None:
             raise Refusal("--encryption-provider-config is for masters", "leave it out")
         return
     file = key_file(config)
-    with reporting_file_errors():
+    can_join = file.path.parent == config.paths.pki and len(masters.known(config)) > 1
+    with reporting_file_errors(
+        f"copy it from another master, or {JOIN_AS_MASTER}" if can_join else encryption_file.HINT
+    ):
         file.load()
     check_directory(config)
+
+
+def key_file_problem(config: Config) -> Refusal | None:
+    try:
+        check_key_file(config)
+    except Refusal as refusal:
+        return refusal
+    return None
 
 
 def check_directory(config: Config) -> None:

@@ -30,7 +30,7 @@ from knarr.cluster.join_request import (
     save,
     trusted,
 )
-from knarr.cluster.key_file import check_key_file
+from knarr.cluster.key_file import key_file_problem
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.security import with_files_read
 from knarr.cluster.settings import SECURITY
@@ -111,11 +111,7 @@ def trusted_before(known: Config) -> str:
 
 def local_reason(known: Config) -> str:
     """Why this host cannot start, by its own files; "" if it can."""
-    try:
-        check_key_file(known)
-    except Refusal as refusal:
-        return refusal.message
-    problem = store_guard.local_problem(known) or certificate_problem(known)
+    problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
     return problem.message if problem else ""
 
 

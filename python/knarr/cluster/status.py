@@ -17,6 +17,7 @@ from knarr.cluster import (
     encryption,
     failures,
     health,
+    key_file,
     login_status,
     master_status,
     pki,
@@ -101,6 +102,7 @@ def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     yield _space_problem(config)
     yield master_status.clock_problem(config)
     yield credentials.certificate_problem(config)
+    yield key_file.key_file_problem(config)
     yield store_guard.local_problem(config)
     yield master_status.group_problem(config)
     yield _saved_refusal(config, is_running)
