@@ -40,7 +40,7 @@ class Host(Cluster):
 
     def refuses(self, *arguments: str | Path) -> str:
         done = self.knarr(*arguments)
-        assert done.code == 1 and not re.search("reset|--purge|knarr leave", done.err), done
+        assert done.code == 1 and not re.search("knarr reset|--purge|knarr leave", done.err), done
         return done.err
 
     def shell(self, script: str, **variables: str) -> Done:
@@ -150,6 +150,15 @@ class TestThreeMasters:
         for_nodes = m2.do("token", "create", "--print-join-command").split()[1:]
         assert "add --master" in m1.refuses(*for_nodes)
         assert "are kept in" in m1.join_again(m2)
+        assert_healthy(hosts)
+
+    def test_a_master_with_a_damaged_key_file_joins_again(self, hosts: list[Host]) -> None:
+        m1, m2, *_ = hosts
+        m2.do("down")
+        (m2.data_dir / "pki" / "encryption-config.yaml").write_text("")
+        for command in (["status"], ["up", "--detach"], ["status"]):
+            assert re.search("encryption-config.yaml.*\nhint: .*knarr join --master", m2.refuses(*command))
+        m2.join_again(m1)
         assert_healthy(hosts)
 
     def test_a_master_whose_disk_was_rolled_back_is_replaced(self, hosts: list[Host], tmp_path: Path) -> None:
@@ -270,14 +279,15 @@ class TestOneMaster:
         assert "the writes that it lacks are lost" in m1.follow(ONLY_MASTER_LOST).err
         assert_healthy(hosts)
 
-    def test_a_store_that_is_deleted_while_in_use_is_saved_from_memory(self, hosts: list[Host]) -> None:
-        m1 = hosts[0]
-        m1.write("only-in-memory")
-        shutil.rmtree(m1.data_dir / "store")
-        eventually(lambda: "knarr recover" in m1.refuses("status"))
+    @pytest.mark.parametrize("deleted", ["store", "store/log-*.seg"])
+    def test_a_store_that_is_deleted_while_in_use_is_saved_from_memory(self, hosts: list[Host], deleted: str) -> None:
+        m1, name = hosts[0], f"only-in-memory-{len(deleted)}"
+        m1.write(name)
+        run("rm", "-r", *m1.data_dir.glob(deleted))  # fails if the server adds a file meanwhile
+        eventually(lambda: "saved its data from memory" in m1.refuses("status"))
         m1.follow(ONLY_MASTER_LOST)
         assert_healthy(hosts)
-        assert m1.has("only-in-memory")
+        assert m1.has(name)
 
     def test_damaged_settings_come_back_from_their_copy(self, hosts: list[Host]) -> None:
         m1 = hosts[0]

@@ -42,7 +42,7 @@ class GroupWatch:
         member = server.store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: Record | None = None
-        self._store_inode = self._lock_inode()
+        self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
         self._announce()
         self._record_progress()
@@ -127,10 +127,11 @@ class GroupWatch:
         config = self._config
         if config.store or not config.paths.group.exists():  # a deleted data directory must not come back
             return
-        # A listing may miss a segment that is being renamed, so it takes two.
-        has_log = store_guard.has_log(config) or store_guard.has_log(config)
-        if has_log and self._lock_inode() in (self._store_inode, None):
-            return
+        for _ in range(2):  # one listing may miss a file that is being renamed
+            files = store_guard.StoreFiles.of(config)
+            if files.can_follow(self._files) and self._lock_inode() in (self._store_inode, None):
+                self._files = files
+                return
         self._server.gateway.set_ready("group", False)
         if not peers.fellow_masters(config):
             self._rescue()
@@ -141,8 +142,10 @@ class GroupWatch:
         """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
         copy = self._config.paths.run / "rescued"
         try:
-            self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
             self._server.gateway.stop()
+            self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
+            # An `rm -r` that is still at work cannot remove a directory that has a new file.
+            group_record.write_label(self._config.paths.store, self._record.group)
             self._server.store.save(copy)
             (self._config.paths.store / store_guard.RESCUED).touch()
         except OSError as error:

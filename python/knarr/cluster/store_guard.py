@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
 from contextlib import suppress
 
 from knarr.cluster import backup_state, group_record, masters, peers
@@ -14,6 +15,41 @@ from knarr.cluster.refusal import Refusal
 
 REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
 RESCUED = "rescued"  # an empty file in the store's directory: its snapshot was written from memory, and lacks nothing
+
+
+@dataclasses.dataclass(frozen=True)
+class StoreFiles:
+    """The files that hold the store's data: the numbers of the log's segments, in order, and the index of the newest
+    snapshot. `spare.seg` is not among them, because it is empty."""
+
+    segments: tuple[int, ...]
+    snapshot: int | None
+
+    @classmethod
+    def of(cls, config: Config) -> StoreFiles:
+        """Raises OSError for a directory that cannot be read, which is no proof of a loss."""
+        try:
+            names = os.listdir(config.paths.store)
+        except (FileNotFoundError, NotADirectoryError):
+            names = []
+
+        def numbers(pattern: str) -> list[int]:
+            return sorted(int(found[1], 16) for name in names if (found := re.fullmatch(pattern, name)))
+
+        snapshots = numbers(r"snap-([0-9a-f]{16})\.snap")
+        return cls(tuple(numbers(r"log-([0-9a-f]{8})\.seg")), max(snapshots, default=None))
+
+    def can_follow(self, earlier: StoreFiles) -> bool:
+        """Whether the store itself can have made these of the earlier ones. It replaces a snapshot only by a later
+        one, and removes only its oldest segments, once it has a snapshot."""
+        if earlier.snapshot is not None and (self.snapshot is None or self.snapshot < earlier.snapshot):
+            return False
+        if not earlier.segments:
+            return True
+        if not self.segments or self.segments[-1] < earlier.segments[-1]:
+            return False
+        has_gap = self.segments[-1] - self.segments[0] >= len(self.segments)
+        return not has_gap and (self.snapshot is not None or self.segments[0] == earlier.segments[0])
 
 
 def cure(config: Config) -> str:
@@ -36,19 +72,12 @@ def is_rescued(config: Config) -> bool:
 
 def has_data(config: Config) -> bool:
     """Whether the store's directory has a log or a snapshot."""
-    return any(name.endswith((".seg", ".snap")) for name in _store_files(config))
+    files = StoreFiles.of(config)
+    return bool(files.segments) or files.snapshot is not None
 
 
 def has_log(config: Config) -> bool:
-    return any(name.endswith(".seg") for name in _store_files(config))
-
-
-def _store_files(config: Config) -> list[str]:
-    """Raises OSError for a directory that cannot be read, which is no proof of a loss."""
-    try:
-        return os.listdir(config.paths.store)
-    except (FileNotFoundError, NotADirectoryError):
-        return []
+    return bool(StoreFiles.of(config).segments)
 
 
 def local_problem(config: Config) -> Refusal | None:

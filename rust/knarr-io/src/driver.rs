@@ -400,6 +400,12 @@ impl Driver {
     }
 }
 
+/// Whether maintenance can be tried again later: the disk is full, or somebody is deleting the directory. The state in
+/// memory may then be the last copy, so the process must not end.
+fn can_wait(error: &knarr_base::DiskError) -> bool {
+    matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::NotFound)
+}
+
 /// The maintenance thread. It handles snapshots, spare segments, history and leases.
 pub(crate) struct Maintenance {
     pub shared: Arc<Shared>,
@@ -429,10 +435,8 @@ impl Maintenance {
                 Ok(Task::Snapshot(snapshot, pin)) => {
                     let bytes = match write_snapshot(&*self.shared.disk, &self.shared.machine, &snapshot, &pin) {
                         Ok(bytes) => Some(bytes),
-                        Err(error) if error.kind == DiskErrorKind::Full => {
-                            eprintln!(
-                                "knarr: store: cannot write a snapshot; the log grows until there is space: {error}"
-                            );
+                        Err(error) if can_wait(&error) => {
+                            eprintln!("knarr: store: cannot write a snapshot; the log grows until it can: {error}");
                             let _ = snapshot::discard(&*self.shared.disk); // or with the next one
                             std::thread::sleep(FULL_PAUSE);
                             None
@@ -521,11 +525,10 @@ impl Maintenance {
         self.shared.tell(|queue| queue.history |= due.iter().any(Option::is_some));
     }
 
-    /// Creates the next segment. On a full disk this may fail, because the segment is not needed yet; whoever needs it
-    /// reports the error.
+    /// Creates the next segment. It is not needed yet, so whoever needs it reports an error that can wait.
     fn make_spare(&self) {
         match (self.spare)() {
-            Err(error) if error.kind != DiskErrorKind::Full => fatal("cannot create the next segment", &error),
+            Err(error) if !can_wait(&error) => fatal("cannot create the next segment", &error),
             _ => {}
         }
     }

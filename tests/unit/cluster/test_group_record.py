@@ -17,7 +17,8 @@ FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
 def master(tmp_path: Path) -> Config:
     config = Config(str(tmp_path), "m1", "127.0.0.1")
     config.paths.store.mkdir()
-    (config.paths.store / "log-00000001.seg").touch()
+    for name in ("log-00000001.seg", "spare.seg"):
+        (config.paths.store / name).touch()
     return config
 
 
@@ -52,6 +53,24 @@ def test_a_directory_of_an_earlier_release_is_not_started_without_its_log(master
     assert store_guard.local_problem(master) is None
     (master.paths.store / "log-00000001.seg").unlink()
     assert "snapshot restore" in store_guard.local_problem(master).hint
+
+
+@pytest.mark.parametrize(
+    ("earlier", "later", "is_whole"),
+    [
+        (((1,), None), ((1, 2), None), True),
+        (((1, 2), None), ((2,), 90), True),
+        (((2, 3), 90), ((5,), 200), True),
+        (((1, 2), None), ((2,), None), False),
+        (((1, 2), 90), ((1,), 90), False),
+        (((1, 2, 3), 90), ((1, 3), 90), False),
+        (((1,), 90), ((), 90), False),
+        (((1,), 90), ((1,), None), False),
+        (((1,), 90), ((1,), 50), False),
+    ],
+)
+def test_deleted_files_are_told_from_a_compaction(earlier: tuple, later: tuple, is_whole: bool) -> None:
+    assert store_guard.StoreFiles(*later).can_follow(store_guard.StoreFiles(*earlier)) == is_whole
 
 
 def test_only_a_complete_list_makes_a_host_forget_masters(master: Config) -> None:
