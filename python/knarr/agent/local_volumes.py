@@ -144,7 +144,9 @@ class LocalVolumes:
             tree.remove(path)
         elif not self._is_gone(name, record):
             cause = f"the disk of {self.expected(name).parent} is not mounted, or was replaced"
-            raise VolumeUnavailable(name, cause, f"mount it; if it is lost for good, run `kubectl delete pv {name}`")
+            retain = f"""kubectl patch pv {name} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"""
+            cure = f"mount it; if it is lost for good, run `{retain}` and `kubectl delete pv {name}`"
+            raise VolumeUnavailable(name, cause, cure)
         if record is not None:
             self.forget(name)
 

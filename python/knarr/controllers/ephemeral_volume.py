@@ -6,10 +6,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, NamedTuple
 
+from knarr.client.protocol import Object
+from knarr.controllers._storage.rows import controller_uid
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, PODS, controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import ItsController, Itself
+from knarr.controllers.runtime.wakes import Itself
 
 
 class Pod(NamedTuple):
@@ -26,19 +28,31 @@ class Claim(NamedTuple):
     name: str
     uid: str
     revision: int
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a pod."""
+    """key: namespace/name of a pod or a claim. A claim is named POD-VOLUME, and both names may contain hyphens."""
     plan = Plan()
-    pod = views[Pod].get(*split(key))
-    if pod is None or pod.deleted is not None:
-        return plan
-    for volume in pod.volumes or ():
-        template = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
-        name = f"{pod.name}-{volume['name']}"
-        if template is None or views[Claim].get(pod.namespace, name) is not None:
+    namespace, name = split(key)
+    parts = name.split("-")
+    for count in range(1, len(parts) + 1):
+        pod = views[Pod].get(namespace, "-".join(parts[:count]))
+        if pod is None or pod.deleted is not None:
             continue
+        for volume in pod.volumes or ():
+            if name in (pod.name, f"{pod.name}-{volume['name']}"):
+                _provide(views, plan, pod, volume)
+    return plan
+
+
+def _provide(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
+    template = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
+    if template is None:
+        return
+    name = f"{pod.name}-{volume['name']}"
+    claim = views[Claim].get(pod.namespace, name)
+    if claim is None:
         meta = template.get("metadata") or {}
         body = {
             "apiVersion": "v1",
@@ -51,18 +65,25 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             },
             "spec": template["spec"],
         }
-        text = f"ephemeral volume controller failed to create PVC {pod.namespace}/{name}: {{error}}"
-        failed = Event(reference(PODS, pod.namespace, pod.name, pod.uid), "FailedBinding", text, "Warning")
+        failed = _failure(pod, volume, f"create PVC {name}: {{error}}")
         plan.writes.append(Write("create", CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed))
-    return plan
+    elif controller_uid(claim.owners) != pod.uid:
+        why = f"PVC {pod.namespace}/{name} was not created for pod {pod.namespace}/{pod.name} (pod is not owner)"
+        plan.events.append(_failure(pod, volume, why))
+
+
+def _failure(pod: Pod, volume: Object, why: str) -> Event:
+    regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+    return Event(regarding, "FailedBinding", f"ephemeral volume {volume['name']}: {why}", "Warning")
 
 
 CONTROLLER = Controller(
     name="ephemeral-volume",
     account="ephemeral-volume-controller",
+    source="ephemeral_volume",
     watches=(
         Watch(PODS, Pod, (Itself(fields=(), containing=("spec.volumes", '"ephemeral"')),)),
-        Watch(CLAIMS, Claim, (ItsController("Pod"),)),
+        Watch(CLAIMS, Claim, (Itself(),)),
     ),
     writes=(Writes(CLAIMS, ("create",)),),
     reconcile=reconcile,

@@ -4,19 +4,24 @@ claim.
     claim with this provisioner and a chosen node --> PersistentVolume of type local, for this claim and on this node
     claim grows --> the volume's size grows too       volume released, policy Delete --> folder removed, then the volume
 
+    the chosen node is gone --> the choice is withdrawn, and the scheduler makes another
     its Node lists the volume, or a pod has run with it --> the volume is marked, and its folder is never created again
 
 The node creates the folder when a pod first uses it, and removes it on request. This works like any other
-provisioner of Kubernetes, through the same annotations.
+provisioner of Kubernetes, through the same annotations and the same finalizer, which keeps a deleted volume until its
+folder is removed. Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.controllers._storage.protection import protect, unprotect
 from knarr.controllers._storage.rows import (
+    OLD_PROVISIONER,
     PROVISIONED_BY,
     PROVISIONER,
     SELECTED_NODE,
@@ -25,17 +30,23 @@ from knarr.controllers._storage.rows import (
     Node,
     Volume,
     claim_is_gone,
+    claim_is_unchanged,
+    patch_volume,
+    withdraw_node,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import Itself
+from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
+FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
 _RELEASED: Final = "released.knarr.dev/"  # and a volume's name: an annotation of its Node
 CREATED: Final = "knarr.dev/directory-created"
 _HOST: Final = "kubernetes.io/hostname"
+_PENDING: Final = ("status.phase", "Pending")
+_RECHECK_SECONDS: Final = 60.0
 
 
 class Pod(NamedTuple):
@@ -56,22 +67,46 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if not namespace:
         if (node := views[Node].get("", name)) is not None:
             _mark_listed(views, plan, node)
-        volume = views[Volume].get("", name)
-        if volume is not None and volume.says(PROVISIONED_BY) == NAME:
-            _remove(views, plan, volume)
-            if not plan.writes and not volume.says(CREATED) and (node := _node_of(views, volume)) is not None:
-                _mark_listed(views, plan, node, only=name)
+        if (volume := views[Volume].get("", name)) is not None:
+            _maintain(views, plan, volume)
+        elif (claim := views[Claim].of_uid(name.removeprefix("pvc-"))) is not None and _needs_volume(views, claim):
+            # The volume was deleted before the claim was bound to it, unless the view of claims is behind.
+            _make(views, plan, claim)
+            if plan.writes:
+                plan.writes = [claim_is_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
         return plan
     if (pod := views[Pod].get(namespace, name)) is not None:
         _mark_used(views, plan, pod)
-    claim = views[Claim].get(namespace, name)
-    if claim is None or claim.deleted is not None or claim.says(PROVISIONER) != NAME:
-        return plan
-    if claim.phase == "Bound":
-        _grow(views, plan, claim)
-    elif not claim.get("volumeName") and views[Volume].get("", f"pvc-{claim.uid}") is None:
-        _make(views, plan, claim)
+    if (claim := views[Claim].get(namespace, name)) is not None:
+        if _needs_volume(views, claim):
+            _make(views, plan, claim)
+        elif (volume := views[Volume].get("", claim.volume_name or "")) is not None:
+            _grow(plan, claim, volume)
     return plan
+
+
+def _maintain(views: Views, plan: Plan, volume: Volume) -> None:
+    """One step at a time, because each write names the volume's revision. The write wakes the key again."""
+    if volume.says(PROVISIONED_BY) != NAME:
+        return
+    _remove(views, plan, volume)
+    if not plan.writes:
+        _keep_finalizer(plan, volume)
+    if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
+        _grow(plan, claim, volume)
+    if not plan.writes and not volume.says(CREATED) and (node := _node_of(views, volume)) is not None:
+        _mark_listed(views, plan, node, only=volume.name)
+
+
+def _keep_finalizer(plan: Plan, volume: Volume) -> None:
+    """A volume has it while its folder is to be removed one day. If a volume is deleted without a claim, no release
+    will follow, and its folder stays."""
+    will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_host(volume))
+    if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
+        if FINALIZER in (volume.finalizers or ()):
+            plan.writes.append(unprotect(VOLUMES, volume, FINALIZER))
+    elif volume.phase == "Bound":
+        plan.writes += protect(VOLUMES, volume, FINALIZER)
 
 
 def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
@@ -93,7 +128,7 @@ def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
         claim = views[Claim].get(pod.namespace, f"{pod.name}-{each['name']}" if "ephemeral" in each else named)
         if claim is None or (pod.started or "") < (claim.created or ""):
             continue  # the pod had an earlier claim of that name
-        if (volume := views[Volume].get("", claim.get("volumeName") or "")) is not None and volume.is_for(claim):
+        if (volume := views[Volume].get("", claim.volume_name or "")) is not None and volume.is_for(claim):
             _mark_created(plan, volume)
 
 
@@ -103,14 +138,25 @@ def _mark_created(plan: Plan, volume: Volume) -> None:
         plan.writes.append(Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
 
 
+def _needs_volume(views: Views, claim: Claim) -> bool:
+    provisioner = claim.says(PROVISIONER if claim.has(PROVISIONER) else OLD_PROVISIONER)
+    is_waiting = provisioner == NAME and claim.deleted is None and not claim.volume_name
+    return is_waiting and views[Volume].get("", f"pvc-{claim.uid}") is None
+
+
 def _make(views: Views, plan: Plan, claim: Claim) -> None:
     found, chosen = views[Class].get("", claim.storage_class), claim.says(SELECTED_NODE)
-    if found is None or not chosen:
+    if found is None or found.provisioner != NAME or (found.waits and not chosen):
         return
     node = views[Node].get("", chosen)
     regarding = reference(CLAIMS, claim.namespace, claim.name, claim.uid)
     wrong = ""
-    if node is None or not node.folder:
+    if not chosen:
+        wrong = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
+    elif node is None:
+        wrong = f'node "{chosen}" not found'
+        plan.writes.append(withdraw_node(claim))
+    elif not node.folder:
         wrong = f"node {chosen} does not report its volume directory"
     elif set(claim.get("accessModes") or ()) - {"ReadWriteOnce", "ReadWriteOncePod"}:
         wrong = "a volume on one node can only be ReadWriteOnce or ReadWriteOncePod"
@@ -146,35 +192,46 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
             "volumeMode": "Filesystem",
         },
     }
+    if body["spec"]["persistentVolumeReclaimPolicy"] == "Delete":
+        body["metadata"]["finalizers"] = [FINALIZER]
     if found.mount_options:
         body["spec"]["mountOptions"] = found.mount_options
     done = Event(regarding, "ProvisioningSucceeded", f"Successfully provisioned volume {name}")
     plan.writes.append(Write("create", VOLUMES, body=body, exists_ok=True, on_success=done))
 
 
-def _grow(views: Views, plan: Plan, claim: Claim) -> None:
+def _grow(plan: Plan, claim: Claim, volume: Volume) -> None:
     """A folder has no size, so the requested one is only recorded."""
-    volume = views[Volume].get("", claim.get("volumeName") or "")
-    if volume is not None and amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage"):
-        grown = {"spec": {"capacity": {"storage": claim.requests["storage"]}}}
-        plan.writes.append(Write("patch", VOLUMES, "", volume.name, grown, uid=volume.uid))
+    is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
+    is_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+    if is_bound and is_small and volume.says(PROVISIONED_BY) == NAME:
+        plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
 
 
 def _remove(views: Views, plan: Plan, volume: Volume) -> None:
-    """Remove the folder first, because a deleted volume triggers nothing. If the node is gone, so is the folder; a
+    """Remove the folder first, because a volume that is gone triggers nothing. If the node is gone, so is the folder; a
     hollow node without a server has no real one."""
-    if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete" or volume.deleted:
+    if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
         return
-    if not (volume.get("claimRef") or {}).get("uid"):
+    if not volume.claim_uid:
         return  # an administrator has freed it for another claim, and the phase will follow
+    has_finalizer = FINALIZER in (volume.finalizers or ())
+    if volume.deleted is not None and not has_finalizer:
+        return  # its folder is removed already, or it was deleted in a way that keeps the folder
     regarding = reference(VOLUMES, "", volume.name, volume.uid)
     if not _host(volume):
         text = f"the volume's path or node affinity is not one that {NAME} creates"
         plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
         return
+    claim = views[Claim].of_uid(volume.claim_uid)
+    if claim is None or claim.volume_name in (None, "", volume.name):
+        plan.writes.append(claim_is_gone(volume))
+    elif volume.name != f"pvc-{claim.uid}" or volume.says(CREATED):
+        # Somebody has pointed a used volume at a claim that has another one. Its data stays as long as that claim.
+        plan.requeue_after = _RECHECK_SECONDS
+        return
     # The empty patch fails if the volume has changed since, for example to the policy Retain.
-    unchanged = Write("patch", VOLUMES, "", volume.name, {}, uid=volume.uid, revision=volume.revision)
-    plan.writes += [claim_is_gone(volume), unchanged]
+    plan.writes.append(patch_volume(volume, {}))
     node = _node_of(views, volume)
     if node is not None and node.port:
         text = f"the folder on node {node.name} cannot be removed: {{error}}"
@@ -187,7 +244,13 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
             unmark,
         ]
         plan.failed = lambda _: [unmark]
-    plan.writes.append(Write("delete", VOLUMES, "", volume.name, uid=volume.uid, group=4, missing_ok=True))
+    if volume.deleted is None:
+        delete = Write("delete", VOLUMES, "", volume.name, uid=volume.uid, revision=volume.revision)
+        plan.writes.append(replace(delete, group=4, missing_ok=True))
+    if has_finalizer:
+        body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [FINALIZER]}}
+        finish = Write("patch", VOLUMES, "", volume.name, body, patch_type="strategic", uid=volume.uid)
+        plan.writes.append(replace(finish, group=5, missing_ok=True))
 
 
 def _host_name(node: Node) -> str:
@@ -224,8 +287,15 @@ CONTROLLER = Controller(
     watches=(
         Watch(CLAIMS, Claim, (Itself(),)),
         Watch(VOLUMES, Volume, (Itself(),)),
-        Watch(STORAGE_CLASSES, Class),
-        Watch(NODES, Node, (Itself(fields=("metadata.annotations['knarr.dev/created-volumes']",)),)),
+        Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=_PENDING),)),
+        Watch(
+            NODES,
+            Node,
+            (
+                Itself(fields=("metadata.annotations['knarr.dev/created-volumes']",)),
+                Every(Claim, with_field=_PENDING, fields=("metadata.annotations['knarr.dev/volumes']",)),
+            ),
+        ),
         # both persistentVolumeClaim and volumeClaimTemplate
         Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),
@@ -233,7 +303,7 @@ CONTROLLER = Controller(
         Writes(VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),
         Writes(NODES, ("create",), "proxy"),
         Writes(NODES, ("patch",)),
-        Writes(CLAIMS, ("get",)),
+        Writes(CLAIMS, ("get", "patch")),
     ),
     reconcile=reconcile,
 )

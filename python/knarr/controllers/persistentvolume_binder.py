@@ -2,9 +2,14 @@
 
     claim Pending --a volume fits--> volume.spec.claimRef, Bound --> claim.spec.volumeName, Bound
     claim gone --> volume Released --> kept, or deleted by its provisioner, depending on the reclaim policy
+    volume gone, or given to another claim --> claim Lost
 
-If no volume fits a claim, an annotation asks the provisioner of its class for one. The new volume then names the
-claim. Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.go`.
+If no volume fits a claim, an annotation asks the provisioner of its class for one. If the class waits for a pod, the
+scheduler either reserves a volume or names the node for a new one. In all three cases the volume then names the claim,
+and the binder completes the binding.
+
+Nothing is reconciled periodically, so each key also handles the objects on the other side that its change affects.
+Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.go` and `pkg/controller/volume/expand`.
 """
 
 from __future__ import annotations
@@ -12,12 +17,15 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
-from typing import Any, Final
+from typing import Final, Literal
 
+from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
+from knarr.controllers._storage.matching import NO_PROVISIONER, Matcher, mismatch, modes_differ
 from knarr.controllers._storage.rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
+    OLD_PROVISIONER,
     PROVISIONED_BY,
     PROVISIONER,
     SELECTED_NODE,
@@ -25,199 +33,304 @@ from knarr.controllers._storage.rows import (
     Class,
     Node,
     Volume,
-    best,
     claim_is_gone,
-    fits,
+    claim_is_unchanged,
+    patch_claim,
+    patch_volume,
+    volumes_naming,
+    withdraw_node,
 )
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, format_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.quantity import amount, quantity
 
-_OLD_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
-_NONE: Final = "kubernetes.io/no-provisioner"
+_MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"
+_IN_TREE: Final = "kubernetes.io/"  # the prefix of provisioners that no external program may be
+_WITHOUT_VOLUME: Final = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
+_RETRY_SECONDS: Final = 5.0
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: namespace/name of a claim, or /name of a volume."""
-    plan = Plan()
+    binder = _Binder(views, now)
     namespace, name = split(key)
-    if not namespace:
-        volume = views[Volume].get("", name)
-        if volume is not None and volume.deleted is None:
-            _volume(views, plan, volume, now)
-        return plan
-    claim = views[Claim].get(namespace, name)
-    # Release the volume of an earlier claim with this name.
-    for volume in views[Volume].with_field("spec.claimRef.name", name):
-        if volume.get("claimRef").get("namespace") == namespace and (claim is None or not volume.is_for(claim)):
-            _volume(views, plan, volume, now)
-    if claim is not None and claim.deleted is None:
-        _claim(views, plan, claim, now)
-    return plan
-
-
-def _claim(views: Views, plan: Plan, claim: Claim, now: datetime) -> None:
-    named = claim.get("volumeName")
-    if named:
-        volume = views[Volume].get("", named)
-        if volume is None and claim.says(BIND_COMPLETED):
-            if claim.phase != "Lost":
-                lost = "Bound claim has lost its PersistentVolume. Data on the volume is lost!"
-                plan.events.append(_event(claim, "ClaimLost", lost, "Warning"))
-                plan.writes.append(_claim_status(claim, {"phase": "Lost"}))
-        elif volume is not None and not volume.get("claimRef") and not _may_take(claim, volume):
-            plan.events.append(_mismatch(claim, volume))
-        elif volume is not None and (not volume.get("claimRef") or volume.is_for(claim)):
-            _bind(plan, claim, volume, now)
-        return
-    volume = best(views, claim)
-    if volume is not None:
-        if fits(volume, claim):
-            _bind(plan, claim, volume, now)
-        else:
-            plan.events.append(_mismatch(claim, volume))
-        return
-    _provision(views, plan, claim)
-
-
-def _may_take(claim: Claim, volume: Volume) -> bool:
-    """Whether a claim gets the free volume that it names. Otherwise it could get, and later delete, the data of a class
-    that its quota does not allow."""
-    return bool(claim.says(BIND_COMPLETED)) or (volume.deleted is None and fits(volume, claim))
-
-
-def _mismatch(claim: Claim, volume: Volume) -> Event:
-    why = f'Cannot bind to requested volume "{volume.name}": it does not have what the claim asks for'
-    return _event(claim, "VolumeMismatch", why, "Warning")
-
-
-def _provision(views: Views, plan: Plan, claim: Claim) -> None:
-    """No volume fits: record who will create one, or what the claim waits for."""
-    found = views[Class].get("", claim.storage_class) if claim.storage_class else None
-    if found is not None and found.waits and not claim.says(SELECTED_NODE):
-        text = "waiting for first consumer to be created before binding"
-        plan.events.append(_event(claim, "WaitForFirstConsumer", text))
-    elif found is None and claim.storage_class:
-        text = f'storageclass.storage.k8s.io "{claim.storage_class}" not found'
-        plan.events.append(_event(claim, "ProvisioningFailed", text, "Warning"))
-    elif found is None or found.provisioner == _NONE:
-        text = "no persistent volumes available for this claim and no storage class is set"
-        plan.events.append(_event(claim, "FailedBinding", text))
-    elif claim.says(PROVISIONER) != found.provisioner:
-        told = {PROVISIONER: found.provisioner, _OLD_PROVISIONER: found.provisioner}
-        body = {"metadata": {"annotations": told}}
-        plan.writes.append(Write("patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, missing_ok=True))
+    if namespace:
+        binder.claim_changed(namespace, name)
     else:
-        text = (
-            f"Waiting for a volume to be created either by the external provisioner '{found.provisioner}' or manually "
-            "by the system administrator. If volume creation is delayed, please verify that the provisioner is running "
-            "and correctly registered."
-        )
-        plan.events.append(_event(claim, "ExternalProvisioning", text))
+        binder.volume_changed(name)
+    return binder.plan
 
 
-def _bind(plan: Plan, claim: Claim, volume: Volume, now: datetime) -> None:
-    """The remaining writes until both are bound. The volume is first, because only one claim can take it."""
-    if (volume.get("claimRef") or {}).get("uid") != claim.uid:
-        taken = {**reference(CLAIMS, claim.namespace, claim.name, claim.uid), "resourceVersion": str(claim.revision)}
-        body: Object = {"spec": {"claimRef": taken}}
-        if not volume.get("claimRef"):
-            body["metadata"] = {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
-        plan.writes.append(
-            Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=0)
-        )
-    if volume.phase != "Bound":
-        plan.writes.append(_phase(volume, "Bound", now, group=1))
-    annotations = {}
-    if not claim.says(BIND_COMPLETED):
-        annotations[BIND_COMPLETED] = "yes"
-    if not claim.get("volumeName"):
-        annotations[BOUND_BY_CONTROLLER] = "yes"
-    if annotations:
-        body = {"metadata": {"annotations": annotations}, "spec": {"volumeName": volume.name}}
-        plan.writes.append(Write("patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, group=2))
-    # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
-    if claim.phase != "Bound" or (claim.capacity != volume.get("capacity") and not volume.get("csi")):
-        plan.writes.append(_claim_status(claim, _bound_status(claim, volume), group=3))
-    elif volume.get("csi") and amount(claim.requests, "storage") > amount(volume.get("capacity"), "storage"):
-        plan.events.append(_event(claim, "ExternalExpanding", "waiting for an external controller to expand this PVC"))
+class _Binder:
+    """Builds one plan."""
 
+    def __init__(self, views: Views, now: datetime) -> None:
+        self.plan = Plan()
+        self._views = views
+        self._now = now
+        self._matcher = Matcher(views)
+        self._taken: set[str] = set()  # the volumes that this plan has given to a claim
 
-def _bound_status(claim: Claim, volume: Volume) -> Object:
-    status = {"phase": "Bound", "accessModes": volume.get("accessModes"), "capacity": volume.get("capacity")}
-    with suppress(ValueError):  # the annotation may have any text
-        if volume.says(_PRE_RESIZE_CAPACITY) and quantity(volume.says(_PRE_RESIZE_CAPACITY)) > 0:
-            status["capacity"] = {"storage": volume.says(_PRE_RESIZE_CAPACITY)}
-    if claim.phase == "Pending" and volume.get("volumeAttributesClassName"):
-        status["currentVolumeAttributesClassName"] = volume.get("volumeAttributesClassName")
-    return status
+    def claim_changed(self, namespace: str, name: str) -> None:
+        if (claim := self._views[Claim].get(namespace, name)) is not None:
+            self._sync_claim(claim)
+        for volume in volumes_naming(self._views, namespace, name):
+            self._sync_volume(volume)
 
+    def volume_changed(self, name: str) -> None:
+        claims, volume = self._views[Claim], self._views[Volume].get("", name)
+        related = claims.with_field("spec.volumeName", name)
+        named = claims.get(*volume.claim_key) if volume is not None else None
+        if named is not None and not named.volume_name:
+            related.append(named)
+        # If its claimRef was cleared, a volume returns to the claim that was bound to it.
+        for claim in sorted(related, key=lambda claim: (claim.phase != "Bound", _age(claim))):
+            self._sync_claim(claim)
+        if volume is not None:
+            self._sync_volume(volume)
+            if volume.is_free and volume.phase == "Available":
+                self._offer(volume)
 
-def _volume(views: Views, plan: Plan, volume: Volume, now: datetime) -> None:
-    ref = volume.get("claimRef")
-    if not ref:
-        if volume.phase != "Available":
-            plan.writes.append(_phase(volume, "Available", now))
-        else:
-            _offer(views, plan, volume, now)
-        return
-    claim = views[Claim].get(ref.get("namespace") or "", ref.get("name") or "")
-    if claim is not None and volume.is_for(claim):
-        if claim.get("volumeName") in (None, "", volume.name):
-            _bind(plan, claim, volume, now)
-    elif not ref.get("uid"):
-        if volume.phase != "Available":  # it is reserved for a claim that does not exist yet
-            plan.writes.append(_phase(volume, "Available", now))
-    elif volume.phase not in ("Released", "Failed"):
-        release = replace(_phase(volume, "Released", now, group=1), revision=volume.revision)
-        plan.writes += [claim_is_gone(volume), release]
-    elif volume.phase == "Released":
-        _reclaim(plan, volume, now)
+    def _offer(self, volume: Volume) -> None:
+        """Binds the claims that would accept a free volume, oldest first, until one takes it. A claim that prefers
+        another volume gets that one now. If it waited for that volume's key, and lost it, nothing would wake it."""
+        for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age):
+            if volume.name in self._taken:
+                return
+            is_waiting = not claim.volume_name and not claim.has(BIND_COMPLETED)
+            if is_waiting and any(self._matcher.acceptable(claim, [volume])):
+                self._sync_claim(claim)
 
+    def _sync_claim(self, claim: Claim) -> None:
+        if claim.has(BIND_COMPLETED):
+            self._sync_bound(claim)
+        elif claim.volume_name:
+            self._sync_named(claim)
+        elif (volume := self._matcher.best(claim, self._taken)) is not None and _may_begin(claim, volume):
+            self._bind(claim, volume)
+        elif claim.deleted is None:
+            self._provision(claim)
 
-def _offer(views: Views, plan: Plan, volume: Volume, now: datetime) -> None:
-    """A volume that has just become free goes to the oldest claim that would choose it."""
-    waiting = [claim for claim in views[Claim].with_field("status.phase", "Pending") if claim.deleted is None]
-    for claim in sorted(waiting, key=lambda claim: (claim.created or "", claim.uid)):
-        named = claim.get("volumeName")
-        if (named == volume.name and _may_take(claim, volume)) or (
-            not named and fits(volume, claim) and best(views, claim) == volume
-        ):
-            _bind(plan, claim, volume, now)
+    def _sync_bound(self, claim: Claim) -> None:
+        name = claim.volume_name
+        volume = self._views[Volume].get("", name or "")
+        if not name:
+            text = "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!"
+            self._lose(claim, None, "ClaimLost", text)
+        elif volume is None:
+            self._lose(
+                claim, None, "ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"
+            )
+        elif not (volume.is_free or volume.is_for(claim) or volume.claim_uid == claim.uid):
+            text = "Two claims are bound to the same volume, this one is bound incorrectly"
+            self._lose(claim, volume, "ClaimMisbound", text)
+        elif name not in self._taken:
+            self._bind(claim, volume)
+
+    def _lose(self, claim: Claim, volume: Volume | None, reason: str, text: str) -> None:
+        """Only if the server agrees, because the view of volumes may be behind that of claims."""
+        if claim.phase == "Lost":
             return
+        if name := claim.volume_name:
+            (stored,) = self._views.ask(Question(VOLUMES.path("", name)))
+            if isinstance(stored, ApiError):
+                is_confirmed = isinstance(stored, NotFound) and volume is None
+            else:
+                is_confirmed = volume is not None and stored["metadata"]["resourceVersion"] == str(volume.revision)
+            if not is_confirmed:
+                self.plan.report.append(f"the server has not confirmed the state of volume {name}")
+                self.plan.requeue_after = _RETRY_SECONDS
+                return
+        write = _claim_status(claim, {"phase": "Lost", **_WITHOUT_VOLUME})
+        self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
+
+    def _sync_named(self, claim: Claim) -> None:
+        """A free volume must fit. Otherwise the claim could get, and later delete, the data of a class that its quota
+        does not allow."""
+        volume = self._views[Volume].get("", claim.volume_name or "")
+        if volume is None:
+            self._keep_pending(claim)
+        elif not (volume.is_free or volume.is_for(claim)):
+            text = f'volume "{volume.name}" already bound to a different claim.'
+            self._keep_pending(claim, _event(claim, "FailedBinding", text, "Warning"))
+        elif volume.is_free and (why := mismatch(volume, claim)):
+            text = f'Cannot bind to requested volume "{volume.name}": {why}'
+            self._keep_pending(claim, _event(claim, "VolumeMismatch", text, "Warning"))
+        elif volume.name not in self._taken and _may_begin(claim, volume):
+            self._bind(claim, volume)
+
+    def _provision(self, claim: Claim) -> None:
+        """No volume fits: record who will create one, or what the claim waits for."""
+        found = self._views[Class].get("", claim.storage_class)
+        if not claim.names_class and (default := _default_class(self._views)) is not None:
+            self.plan.writes.append(patch_claim(claim, {"spec": {"storageClassName": default.name}}))
+        elif not claim.storage_class:
+            text = "no persistent volumes available for this claim and no storage class is set"
+            self._keep_pending(claim, _event(claim, "FailedBinding", text))
+        elif found is None:
+            text = f'storageclass.storage.k8s.io "{claim.storage_class}" not found'
+            self._keep_pending(claim, _event(claim, "ProvisioningFailed", text, "Warning"))
+        elif found.waits and not claim.has(SELECTED_NODE):
+            text = "waiting for first consumer to be created before binding"
+            self._keep_pending(claim, _event(claim, "WaitForFirstConsumer", text))
+        elif found.waits and found.provisioner == NO_PROVISIONER:
+            self.plan.writes.append(withdraw_node(claim))  # nobody will create a volume there
+        elif (found.provisioner or "").startswith(_IN_TREE):
+            text = f"no volume plugin matched name: {found.provisioner}"
+            self._keep_pending(claim, _event(claim, "ProvisioningFailed", text, "Warning"))
+        elif claim.says(PROVISIONER) != found.provisioner:
+            annotations = {PROVISIONER: found.provisioner, OLD_PROVISIONER: found.provisioner}
+            self.plan.writes.append(patch_claim(claim, {"metadata": {"annotations": annotations}}))
+        else:
+            text = (
+                f"Waiting for a volume to be created either by the external provisioner '{found.provisioner}' or "
+                "manually by the system administrator. If volume creation is delayed, please verify that the "
+                "provisioner is running and correctly registered."
+            )
+            self._keep_pending(claim, _event(claim, "ExternalProvisioning", text))
+
+    def _keep_pending(self, claim: Claim, *events: Event) -> None:
+        self.plan.events += events
+        if claim.phase != "Pending" or claim.capacity or claim.access_modes or claim.attributes_class:
+            self.plan.writes.append(_claim_status(claim, {"phase": "Pending", **_WITHOUT_VOLUME}))
+
+    def _bind(self, claim: Claim, volume: Volume) -> None:
+        """The remaining writes until both are bound. The volume is first, because only one claim can take it. A write
+        that follows another one to the same object cannot name a revision."""
+        self._taken.add(volume.name)
+        writes = self.plan.writes
+        is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
+        if is_taken_now:
+            ref = {**reference(CLAIMS, claim.namespace, claim.name, claim.uid), "resourceVersion": str(claim.revision)}
+            body: Object = {"spec": {"claimRef": ref}}
+            if volume.is_free:
+                body["metadata"] = {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
+            # A volume that is given to a claim which is already gone would be released, and perhaps deleted.
+            writes += [claim_is_unchanged(claim), patch_volume(volume, body, group=1)]
+        if volume.phase != "Bound":
+            writes.append(
+                replace(self._phase(volume, "Bound"), group=2, revision=0 if is_taken_now else volume.revision)
+            )
+        is_completed_now = not claim.has(BIND_COMPLETED)
+        if is_completed_now:
+            annotations = {BIND_COMPLETED: "yes"} | ({} if claim.volume_name else {BOUND_BY_CONTROLLER: "yes"})
+            body = {"metadata": {"annotations": annotations}, "spec": {"volumeName": volume.name}}
+            writes.append(patch_claim(claim, body, group=3))
+        if status := _status_changes(claim, volume):
+            revision = 0 if is_completed_now else claim.revision
+            writes.append(replace(_claim_status(claim, status), group=4, revision=revision))
+        elif amount(claim.requests, "storage") > amount(volume.get("capacity"), "storage"):
+            text = "waiting for an external controller to expand this PVC"
+            self.plan.events.append(_event(claim, "ExternalExpanding", text))
+
+    def _sync_volume(self, volume: Volume) -> None:
+        """Everything but binding, which begins at the claim."""
+        if volume.name in self._taken:
+            return
+        claim = self._views[Claim].get(*volume.claim_key)
+        if not volume.claim_uid:
+            if volume.phase != "Available":
+                self.plan.writes.append(self._phase(volume, "Available"))
+        elif claim is None or claim.uid != volume.claim_uid:
+            self._release(volume, claim_is_gone(volume))
+        elif not claim.volume_name:
+            if modes_differ(volume, claim):
+                self.plan.events += _mode_events(claim, volume)
+        elif claim.volume_name != volume.name:
+            self._give_up(volume)
+
+    def _give_up(self, volume: Volume) -> None:
+        """Its claim has another volume, which is final. Only a volume that was created for the claim is released. One
+        that was chosen for it, or that was bound or available before, may hold data."""
+        is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
+        if volume.has(BOUND_BY_CONTROLLER):
+            body: Object = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}
+            self.plan.writes.append(patch_volume(volume, body))
+        elif is_new and volume.get("persistentVolumeReclaimPolicy") == "Delete":
+            self._release(volume)
+        else:
+            self.plan.writes.append(patch_volume(volume, {"spec": {"claimRef": {"uid": None}}}))
+
+    def _release(self, volume: Volume, *checks: Write) -> None:
+        if volume.phase not in ("Released", "Failed"):
+            self.plan.writes += [*checks, replace(self._phase(volume, "Released"), group=1)]
+        elif volume.phase == "Released" and (failure := _reclaim_failure(volume)) is not None:
+            self.plan.writes.append(replace(self._phase(volume, "Failed", failure.message), on_success=failure))
+
+    def _phase(self, volume: Volume, phase: str, message: str | None = None) -> Write:
+        status = {"phase": phase, "message": message, "lastPhaseTransitionTime": format_time(self._now)}
+        return replace(patch_volume(volume, {"status": status}), subresource="status")
 
 
-def _reclaim(plan: Plan, volume: Volume, now: datetime) -> None:
+def _may_begin(claim: Claim, volume: Volume) -> bool:
+    """A claim that is being deleted only gets a volume that is already its own. Any other would be released at once."""
+    return claim.deleted is None or volume.claim_uid == claim.uid
+
+
+def _age(claim: Claim) -> tuple[str, str]:
+    return claim.created or "", claim.uid
+
+
+def _default_class(views: Views) -> Class | None:
+    """The newest one, and of equally new ones the first by name."""
+    defaults = sorted((each for each in views[Class].all() if each.is_default), key=lambda each: each.name)
+    return max(defaults, key=lambda each: each.created or "", default=None)
+
+
+def _status_changes(claim: Claim, volume: Volume) -> Object:
+    """What the status of a claim with this volume lacks."""
+    changes: Object = {}
+    if claim.access_modes != volume.get("accessModes"):
+        changes["accessModes"] = volume.get("accessModes")
+    size = amount(claim.capacity, "storage")
+    if claim.phase != "Bound":
+        changes |= {"phase": "Bound", "capacity": volume.get("capacity")}
+        with suppress(ValueError):  # the annotation may have any text
+            if quantity(volume.says(_PRE_RESIZE_CAPACITY)) > 0:
+                changes["capacity"] = {"storage": volume.says(_PRE_RESIZE_CAPACITY)}
+    # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
+    elif not volume.get("csi") and size < min(
+        amount(each, "storage") for each in (claim.requests, volume.get("capacity"))
+    ):
+        changes["capacity"] = volume.get("capacity")
+    if claim.phase == "Pending" and volume.get("volumeAttributesClassName"):
+        changes["currentVolumeAttributesClassName"] = volume.get("volumeAttributesClassName")
+    return changes
+
+
+def _reclaim_failure(volume: Volume) -> Event | None:
     """A provisioner deletes its own volumes. Nobody here deletes or empties other volumes."""
-    policy = volume.get("persistentVolumeReclaimPolicy")
+    policy, provisioner = volume.get("persistentVolumeReclaimPolicy"), volume.says(PROVISIONED_BY)
+    if volume.says(_MIGRATED_TO):
+        return None
     if policy == "Recycle":
-        reason, text = "VolumeFailedRecycle", "No recycler plugin found for the volume!"
-    elif policy == "Delete" and not volume.says(PROVISIONED_BY) and not volume.get("csi"):
-        reason = "VolumeFailedDelete"
+        return _event(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!", "Warning")
+    if policy == "Delete" and provisioner.startswith(_IN_TREE):
+        return _event(volume, "VolumeFailedDelete", f"no volume plugin matched name: {provisioner}", "Warning")
+    if policy == "Delete" and not provisioner and not volume.get("csi"):
         text = f'error getting deleter volume plugin for volume "{volume.name}": no deletable volume plugin matched'
-    else:
-        return
-    plan.events.append(Event(reference(VOLUMES, "", volume.name, volume.uid), reason, text, "Warning"))
-    plan.writes.append(_phase(volume, "Failed", now, message=text))
+        return _event(volume, "VolumeFailedDelete", text, "Warning")
+    return None
 
 
-def _event(claim: Claim, reason: str, text: str, kind: Any = "Normal") -> Event:
-    return Event(reference(CLAIMS, claim.namespace, claim.name, claim.uid), reason, text, kind)
+def _mode_events(claim: Claim, volume: Volume) -> list[Event]:
+    text = "Cannot bind PersistentVolume{} to requested PersistentVolumeClaim{} due to incompatible volumeMode."
+    return [
+        _event(volume, "VolumeMismatch", text.format("", f' "{claim.name}"'), "Warning"),
+        _event(claim, "VolumeMismatch", text.format(f' "{volume.name}"', ""), "Warning"),
+    ]
 
 
-def _phase(volume: Volume, phase: str, now: datetime, group: int = 0, message: str | None = None) -> Write:
-    status = {"phase": phase, "message": message, "lastPhaseTransitionTime": format_time(now)}
-    return Write(
-        "patch", VOLUMES, "", volume.name, {"status": status}, "status", uid=volume.uid, group=group, missing_ok=True
-    )
+def _event(row: Claim | Volume, reason: str, text: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
+    resource = CLAIMS if isinstance(row, Claim) else VOLUMES
+    return Event(reference(resource, row.namespace, row.name, row.uid), reason, text, kind)
 
 
-def _claim_status(claim: Claim, status: Object, group: int = 0) -> Write:
-    write = Write("patch", CLAIMS, claim.namespace, claim.name, {"status": status}, "status", uid=claim.uid)
-    return replace(write, group=group, missing_ok=True)
+def _claim_status(claim: Claim, status: Object) -> Write:
+    return replace(patch_claim(claim, {"status": status}), subresource="status")
 
 
 CONTROLLER = Controller(
@@ -225,15 +338,15 @@ CONTROLLER = Controller(
     account="persistent-volume-binder",
     source="persistentvolume-controller",
     watches=(
-        Watch(CLAIMS, Claim, (Itself(),), indexes=("status.phase",)),
-        Watch(VOLUMES, Volume, (Itself(),), indexes=("spec.claimRef.name",), labels=True),
-        Watch(STORAGE_CLASSES, Class, (Every(Claim),)),
+        Watch(CLAIMS, Claim, (Itself(),), indexes=("status.phase", "spec.volumeName")),
+        Watch(VOLUMES, Volume, (Itself(),), indexes=("status.phase", "spec.claimRef.name"), labels=True),
+        Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=("status.phase", "Pending")),)),
         Watch(NODES, Node),
     ),
     writes=(
-        Writes(VOLUMES, ("patch",), fields=("spec.claimRef", "metadata.annotations")),
+        Writes(VOLUMES, ("get", "patch"), fields=("spec.claimRef", "metadata.annotations")),
         Writes(VOLUMES, ("patch",), "status", ("status",)),
-        Writes(CLAIMS, ("get", "patch"), fields=("spec.volumeName", "metadata.annotations")),
+        Writes(CLAIMS, ("get", "patch"), fields=("spec.volumeName", "spec.storageClassName", "metadata.annotations")),
         Writes(CLAIMS, ("patch",), "status", ("status",)),
     ),
     reconcile=reconcile,

@@ -6,9 +6,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.controllers._storage.protection import is_held, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import VOLUMES, split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 
 FINALIZER: Final = "kubernetes.io/pv-protection"
@@ -26,17 +27,12 @@ class Volume(NamedTuple):
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: /name of a volume."""
-    plan = Plan()
     volume = views[Volume].get(*split(key))
-    if volume is None or volume.deleted is None or volume.phase == "Bound":
-        return plan
-    if FINALIZER not in (volume.finalizers or ()):
-        return plan
-    body = {"metadata": {"finalizers": [each for each in volume.finalizers or () if each != FINALIZER] or None}}
-    plan.writes.append(
-        Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, missing_ok=True)
-    )
-    return plan
+    if volume is None:
+        return Plan()
+    if is_held(volume, FINALIZER) and volume.phase != "Bound":
+        return Plan([unprotect(VOLUMES, volume, FINALIZER)])
+    return Plan(protect(VOLUMES, volume, FINALIZER))
 
 
 CONTROLLER = Controller(

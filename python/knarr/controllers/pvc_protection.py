@@ -8,9 +8,11 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.controllers._storage.protection import is_held, protect, unprotect
+from knarr.controllers._storage.rows import controller_uid
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, PODS, split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
 
 FINALIZER: Final = "kubernetes.io/pvc-protection"
@@ -24,6 +26,7 @@ class Claim(NamedTuple):
     revision: int
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+    owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 
 class Pod(NamedTuple):
@@ -40,17 +43,18 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: /namespace. Its claims are handled together, so that they share one list of pods."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
-    dying = [claim for claim in claims if claim.deleted and FINALIZER in (claim.finalizers or ())]
-    used = _used(views[Pod].in_namespace(namespace)) if dying else set()
-    if all(claim.name in used for claim in dying):
-        return Plan()
+    writes = [write for claim in claims for write in protect(CLAIMS, claim, FINALIZER)]
+    dying = [claim for claim in claims if is_held(claim, FINALIZER)]
+    unused = _unused(dying, views[Pod].in_namespace(namespace)) if dying else []
+    if not unused:
+        return Plan(writes)
     # A pod may be too new for the view, and the claim's data may be deleted with it.
     (pods,) = views.ask(Question(PODS.path(namespace)))
     if isinstance(pods, ApiError):
-        return Plan(requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
-    used |= _used([_row(pod) for pod in pods["items"]])
-    writes = [unprotect(claim) for claim in dying if claim.name not in used]
-    return Plan(writes, requeue_after=_RETRY_SECONDS if len(writes) < len(dying) else None)
+        return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
+    unused = _unused(unused, [_row(pod) for pod in pods["items"]])
+    writes += [unprotect(CLAIMS, claim, FINALIZER) for claim in unused]
+    return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(dying) else None)
 
 
 def _row(pod: Object) -> Pod:
@@ -59,24 +63,21 @@ def _row(pod: Object) -> Pod:
     return Pod(*identity, spec.get("nodeName"), spec.get("volumes"), metadata.get("deletionGracePeriodSeconds"))
 
 
-def _used(pods: list[Pod]) -> set[str]:
-    """The claims of pods that have a node. A pod without a node does not get one while its claim is being deleted."""
-    names = set()
+def _unused(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
+    """Only pods with a node count. A pod without one does not get one while its claim is being deleted."""
+    named, ephemeral = set(), set()
     for pod in pods:
         for volume in (pod.volumes or ()) if pod.node else ():
             if "persistentVolumeClaim" in volume:
-                names.add(volume["persistentVolumeClaim"]["claimName"])
+                named.add(volume["persistentVolumeClaim"]["claimName"])
             elif "ephemeral" in volume and pod.grace != 0:
                 # A pod that its node has stopped may wait for this claim, if it is deleted in the foreground.
-                names.add(f"{pod.name}-{volume['name']}")
-    return names
-
-
-def unprotect(claim: Claim) -> Write:
-    body = {"metadata": {"finalizers": [each for each in claim.finalizers or () if each != FINALIZER] or None}}
-    return Write(
-        "patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, revision=claim.revision, missing_ok=True
-    )
+                ephemeral.add((f"{pod.name}-{volume['name']}", pod.uid))
+    return [
+        claim
+        for claim in claims
+        if claim.name not in named and (claim.name, controller_uid(claim.owners)) not in ephemeral
+    ]
 
 
 CONTROLLER = Controller(

@@ -6,12 +6,19 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.controllers._storage.protection import is_held, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import ATTRIBUTES_CLASSES, CLAIMS, VOLUMES, split
-from knarr.controllers.runtime.plan import Plan, Write
+from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
 
 FINALIZER: Final = "kubernetes.io/vac-protection"
+_NAMED: Final = "spec.volumeAttributesClassName"
+_OF_CLAIMS: Final = (
+    _NAMED,
+    "status.currentVolumeAttributesClassName",
+    "status.modifyVolumeStatus.targetVolumeAttributesClassName",
+)
 
 
 class Class(NamedTuple):
@@ -30,6 +37,7 @@ class Claim(NamedTuple):
     revision: int
     wanted: Annotated[str | None, "spec.volumeAttributesClassName"]
     current: Annotated[str | None, "status.currentVolumeAttributesClassName"]
+    target: Annotated[str | None, "status.modifyVolumeStatus.targetVolumeAttributesClassName"]
 
 
 class Volume(NamedTuple):
@@ -42,18 +50,17 @@ class Volume(NamedTuple):
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: /name of a class."""
-    plan = Plan()
     found = views[Class].get(*split(key))
-    if found is None or found.deleted is None or FINALIZER not in (found.finalizers or ()):
-        return plan
-    if any(found.name in (claim.wanted, claim.current) for claim in views[Claim].all()):
-        return plan
-    if any(volume.current == found.name for volume in views[Volume].all()):
-        return plan
-    body = {"metadata": {"finalizers": [each for each in found.finalizers or () if each != FINALIZER] or None}}
-    write = Write("patch", ATTRIBUTES_CLASSES, "", found.name, body, uid=found.uid, revision=found.revision)
-    plan.writes.append(write)
-    return plan
+    if found is None:
+        return Plan()
+    if is_held(found, FINALIZER) and not _is_used(views, found.name):
+        return Plan([unprotect(ATTRIBUTES_CLASSES, found, FINALIZER)])
+    return Plan(protect(ATTRIBUTES_CLASSES, found, FINALIZER))
+
+
+def _is_used(views: Views, name: str) -> bool:
+    by_claim = any(name in views[Claim].field_values(path) for path in _OF_CLAIMS)
+    return by_claim or name in views[Volume].field_values(_NAMED)
 
 
 CONTROLLER = Controller(
@@ -61,8 +68,8 @@ CONTROLLER = Controller(
     account="volumeattributesclass-protection-controller",
     watches=(
         Watch(ATTRIBUTES_CLASSES, Class, (Itself(),)),
-        Watch(CLAIMS, Claim, (Every(Class),)),
-        Watch(VOLUMES, Volume, (Every(Class),)),
+        Watch(CLAIMS, Claim, (Every(Class),), indexes=_OF_CLAIMS),
+        Watch(VOLUMES, Volume, (Every(Class),), indexes=(_NAMED,)),
     ),
     writes=(Writes(ATTRIBUTES_CLASSES, ("patch",), fields=("metadata.finalizers",)),),
     reconcile=reconcile,

@@ -137,7 +137,7 @@ def test_a_removal_fails_while_the_disk_is_absent(tmp_path: Path) -> None:
     path = local.open(local.default / "pvc-1", Record(), was_created=False)
     away = unmount(local.default)
     local.open(local.default / "pvc-2", Record(), was_created=False)
-    with pytest.raises(VolumeUnavailable, match="is not mounted"):
+    with pytest.raises(VolumeUnavailable, match=r"is not mounted.*patch pv pvc-1 .*Retain.*delete pv pvc-1"):
         local.remove("pvc-1")
     remount(away, local.default)
     local.remove("pvc-1")

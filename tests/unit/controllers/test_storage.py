@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 import pytest
+from knarr.client.protocol import Resource
 from knarr.controllers import (
     ephemeral_volume,
     local_path,
@@ -16,7 +17,16 @@ from knarr.controllers import (
     pvc_protection,
     vac_protection,
 )
-from knarr.controllers.runtime.objects import ATTRIBUTES_CLASSES, CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES
+from knarr.controllers.runtime.objects import (
+    ATTRIBUTES_CLASSES,
+    CLAIMS,
+    NODES,
+    PODS,
+    STORAGE_CLASSES,
+    VOLUMES,
+    controller_reference,
+)
+from knarr.controllers.runtime.plan import Write
 
 from .support import World
 
@@ -45,6 +55,11 @@ def claim(w: World, name: str, storage: str = "1Gi", cls: str = "local-path", **
 def volume(w: World, name: str, storage: str = "1Gi", cls: str = "", **spec: Any) -> dict[str, Any]:
     spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": storage}, "storageClassName": cls, **spec}
     return w.put(VOLUMES, {"metadata": {"name": name}, "spec": {"hostPath": {"path": "/d"}, **spec}})
+
+
+def change(w: World, resource: Resource, name: str, **patch: Any) -> None:
+    """A user's merge patch."""
+    w.write(Write("patch", resource, "a" if resource.namespaced else "", name, patch))
 
 
 def state(w: World) -> dict[str, tuple[str, str]]:
@@ -284,12 +299,14 @@ def test_a_claim_does_not_get_a_volume_of_another_class_by_naming_it(volume_firs
     assert state(w) == {"c": ("Pending", "gold"), "gold": ("Available", "")}
 
 
-@pytest.mark.parametrize(("grace", "stays"), [(30, True), (0, False)])
-def test_an_ephemeral_claim_does_not_wait_for_a_stopped_pod_that_waits_for_it(grace: int, stays: bool) -> None:
+@pytest.mark.parametrize(("grace", "is_own", "stays"), [(30, True, True), (0, True, False), (30, False, False)])
+def test_an_ephemeral_claim_waits_only_for_its_own_pod_until_that_stops(grace: int, is_own: bool, stays: bool) -> None:
     w = world()
     metadata = {"name": "p", "namespace": "a", "finalizers": ["foregroundDeletion"]}
     pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": [{"name": "v", "ephemeral": {}}]}})
-    w.end(claim(w, "p-v"), CLAIMS)
+    made = claim(w, "p-v")
+    made["metadata"]["ownerReferences"] = [controller_reference(PODS, "p", pod["metadata"]["uid"] if is_own else "old")]
+    w.end(made, CLAIMS)
     w.settle()
     w.end(pod, grace=grace)
     w.settle()
@@ -328,3 +345,61 @@ def test_a_volume_is_marked_once_a_pod_has_run_with_it(phase: str, started: int,
     w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec, "status": status})
     w.settle()
     assert (local_path.CREATED in w.of(VOLUMES)[0]["metadata"]["annotations"]) is is_marked
+
+
+@pytest.mark.parametrize(
+    ("resource", "finalizer"),
+    [
+        (CLAIMS, pvc_protection.FINALIZER),
+        (VOLUMES, pv_protection.FINALIZER),
+        (ATTRIBUTES_CLASSES, vac_protection.FINALIZER),
+    ],
+)
+def test_a_missing_protection_finalizer_is_added_unless_the_object_is_deleted(
+    resource: Resource, finalizer: str
+) -> None:
+    w = world()
+    for name, deleted in (("live", {}), ("deleted", {"deletionTimestamp": "2026-01-01T00:00:00Z"})):
+        metadata = {"name": name, "finalizers": ["other"], **deleted} | (
+            {"namespace": "a"} if resource.namespaced else {}
+        )
+        w.put(resource, {"metadata": metadata})
+    w.settle()
+    assert [item["metadata"]["finalizers"] for item in w.of(resource)] == [["other", finalizer], ["other"]]
+
+
+@pytest.mark.parametrize(
+    "naming",
+    [
+        {"spec": {"volumeAttributesClassName": "gold"}},
+        {"status": {"currentVolumeAttributesClassName": "gold"}},
+        {"status": {"modifyVolumeStatus": {"targetVolumeAttributesClassName": "gold"}}},
+    ],
+)
+def test_a_class_of_attributes_stays_while_a_claim_names_it_anywhere(naming: dict[str, Any]) -> None:
+    w = World(vac_protection.CONTROLLER)
+    gold = w.put(ATTRIBUTES_CLASSES, {"metadata": {"name": "gold", "finalizers": [vac_protection.FINALIZER]}})
+    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "c"}, **naming})
+    w.end(gold, ATTRIBUTES_CLASSES)
+    w.settle()
+    assert w.of(ATTRIBUTES_CLASSES)
+    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "c"}})
+    w.settle()
+    assert not w.of(ATTRIBUTES_CLASSES)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_foreign_claim_in_the_way_of_an_ephemeral_one_is_reported_and_replaced_when_gone(is_deleted: bool) -> None:
+    w = World(ephemeral_volume.CONTROLLER)
+    claim(w, "my-pod-my-tmp")
+    volumes = [{"name": "my-tmp", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]
+    pod = w.put(PODS, {"metadata": {"name": "my-pod", "namespace": "a"}, "spec": {"volumes": volumes}})
+    w.settle()
+    why = "ephemeral volume my-tmp: PVC a/my-pod-my-tmp was not created for pod a/my-pod (pod is not owner)"
+    assert set(w.events) == {("FailedBinding", why)}
+    if is_deleted:
+        w.end(pod, grace=30)
+    w.remove(CLAIMS, "a", "my-pod-my-tmp")
+    w.settle()
+    owners = [each["metadata"]["ownerReferences"][0]["name"] for each in w.of(CLAIMS)]
+    assert owners == ([] if is_deleted else ["my-pod"])

@@ -1,4 +1,4 @@
-"""The rows for claims, volumes and classes, and their annotations."""
+"""The rows for claims, volumes and classes, and their annotations, and the writes that their controllers share."""
 
 from __future__ import annotations
 
@@ -6,16 +6,17 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.controllers.runtime.declare import Views
-from knarr.controllers.runtime.objects import CLAIMS
+from knarr.controllers.runtime.objects import CLAIMS, VOLUMES
 from knarr.controllers.runtime.plan import Write
-from knarr.kits.quantity import amount
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
 PROVISIONER: Final = "volume.kubernetes.io/storage-provisioner"
+OLD_PROVISIONER: Final = "volume.beta.kubernetes.io/storage-provisioner"
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _CLASS: Final = "volume.beta.kubernetes.io/storage-class"
+_IS_DEFAULT: Final = ("storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class")
 
 
 class Claim(NamedTuple):
@@ -29,6 +30,12 @@ class Claim(NamedTuple):
     spec: Annotated[dict[str, Any] | None, "spec"]
     phase: Annotated[str | None, "status.phase"]
     capacity: Annotated[dict[str, str] | None, "status.capacity"]
+    volume_name: Annotated[str | None, "spec.volumeName"]
+    access_modes: Annotated[list[str] | None, "status.accessModes"]
+    attributes_class: Annotated[str | None, "status.currentVolumeAttributesClassName"]
+
+    def has(self, annotation: str) -> bool:
+        return annotation in (self.annotations or {})
 
     def says(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")
@@ -42,7 +49,12 @@ class Claim(NamedTuple):
 
     @property
     def storage_class(self) -> str:
-        return self.says(_CLASS) or self.get("storageClassName") or ""
+        return self.says(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
+
+    @property
+    def names_class(self) -> bool:
+        """The empty name counts: it asks for a volume without a class."""
+        return self.has(_CLASS) or self.get("storageClassName") is not None
 
 
 class Volume(NamedTuple):
@@ -55,6 +67,10 @@ class Volume(NamedTuple):
     spec: Annotated[dict[str, Any] | None, "spec"]
     phase: Annotated[str | None, "status.phase"]
     claimed_by: Annotated[str | None, "spec.claimRef.name"]
+    finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+
+    def has(self, annotation: str) -> bool:
+        return annotation in (self.annotations or {})
 
     def says(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")
@@ -64,7 +80,22 @@ class Volume(NamedTuple):
 
     @property
     def storage_class(self) -> str:
-        return self.says(_CLASS) or self.get("storageClassName") or ""
+        return self.says(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
+
+    @property
+    def is_free(self) -> bool:
+        """Whether it names no claim, not even an empty one."""
+        return self.get("claimRef") is None
+
+    @property
+    def claim_key(self) -> tuple[str, str]:
+        ref = self.get("claimRef") or {}
+        return ref.get("namespace") or "", ref.get("name") or ""
+
+    @property
+    def claim_uid(self) -> str:
+        """Empty if it is free, or only reserved by name."""
+        return (self.get("claimRef") or {}).get("uid") or ""
 
     @property
     def affinity(self) -> Object:
@@ -76,9 +107,7 @@ class Volume(NamedTuple):
 
     def is_for(self, claim: Claim) -> bool:
         """Whether it names this claim. If it was named before the claim existed, there is no uid."""
-        ref = self.get("claimRef") or {}
-        named = (ref.get("namespace"), ref.get("name")) == (claim.namespace, claim.name)
-        return named and ref.get("uid") in (None, "", claim.uid)
+        return self.claim_key == (claim.namespace, claim.name) and self.claim_uid in ("", claim.uid)
 
 
 class Class(NamedTuple):
@@ -92,6 +121,12 @@ class Class(NamedTuple):
     grows: Annotated[bool | None, "allowVolumeExpansion"]
     mount_options: Annotated[list[str] | None, "mountOptions"]
     parameters: Annotated[dict[str, str] | None, "parameters"]
+    created: Annotated[str | None, "metadata.creationTimestamp"]
+    annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
+
+    @property
+    def is_default(self) -> bool:
+        return any((self.annotations or {}).get(each) == "true" for each in _IS_DEFAULT)
 
     @property
     def waits(self) -> bool:
@@ -111,51 +146,39 @@ class Node(NamedTuple):
     port: Annotated[int | None, "status.daemonEndpoints.kubeletEndpoint.Port"]
 
 
+def controller_uid(owners: list[Object] | None) -> str:
+    """Of the owner that is the controller; "" if there is none. An ephemeral volume's claim has its pod's."""
+    return next((owner["uid"] for owner in owners or () if owner.get("controller")), "")
+
+
 def claim_is_gone(volume: Volume) -> Write:
     """Stops a plan if the server still has the volume's claim. The view of claims may be behind that of volumes."""
-    ref = volume.get("claimRef")
-    return Write("absent", CLAIMS, ref.get("namespace") or "", ref.get("name") or "", uid=ref["uid"], missing_ok=True)
+    return Write("absent", CLAIMS, *volume.claim_key, uid=volume.claim_uid, missing_ok=True)
 
 
-def fits(volume: Volume, claim: Claim) -> bool:
-    """Whether a volume matches a claim, ignoring nodes and labels."""
-    return (
-        set(claim.get("accessModes") or ()) <= set(volume.get("accessModes") or ())
-        and volume.storage_class == claim.storage_class
-        and (volume.get("volumeMode") or "Filesystem") == (claim.get("volumeMode") or "Filesystem")
-        and (volume.get("volumeAttributesClassName") or "") == (claim.get("volumeAttributesClassName") or "")
-        and amount(volume.get("capacity"), "storage") >= amount(claim.requests, "storage")
+def claim_is_unchanged(claim: Claim) -> Write:
+    """Stops a plan if the claim has changed or is gone."""
+    return patch_claim(claim, {})
+
+
+def patch_claim(claim: Claim, body: Object, group: int = 0) -> Write:
+    """Fails if the claim has changed since it was read."""
+    return Write(
+        "patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, revision=claim.revision, group=group
     )
 
 
-def best(views: Views, claim: Claim) -> Volume | None:
-    """The smallest free volume that matches. A volume that names the claim has priority.
-
-    Source: component-helpers `storage/volume/pv_helpers.go`, FindMatchingVolume.
-    """
-    named = [volume for volume in views[Volume].all() if volume.deleted is None and volume.is_for(claim)]
-    if named:
-        return min(named, key=lambda volume: volume.name)
-    found = views[Class].get("", claim.storage_class)
-    node = views[Node].get("", claim.says(SELECTED_NODE)) if claim.says(SELECTED_NODE) else None
-    if found is not None and found.waits and node is None:
-        return None
-    selector = claim.get("selector")
-    candidates = views[Volume].selected(selector, "") if selector else views[Volume].all()
-    free = [
-        volume
-        for volume in candidates
-        if volume.phase == "Available"
-        and volume.deleted is None
-        and not volume.get("claimRef")
-        and fits(volume, claim)
-        and (node is None or reaches(volume, node))
-    ]
-    return min(free, key=lambda volume: (amount(volume.get("capacity"), "storage"), volume.name), default=None)
+def patch_volume(volume: Volume, body: Object, group: int = 0) -> Write:
+    """Fails if the volume has changed since it was read."""
+    return Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=group)
 
 
-def reaches(volume: Volume, node: Node) -> bool:
-    """Whether a volume can be used on a node."""
-    from knarr.pods import Placement
+def withdraw_node(claim: Claim) -> Write:
+    """Tells the scheduler to choose a node for the claim again."""
+    return patch_claim(claim, {"metadata": {"annotations": {SELECTED_NODE: None}}})
 
-    return Placement(volume.affinity).selects(node.name, node.labels)
+
+def volumes_naming(views: Views, namespace: str, name: str) -> list[Volume]:
+    """The volumes whose claimRef has this name, with any uid."""
+    found = views[Volume].with_field("spec.claimRef.name", name)
+    return [volume for volume in found if volume.claim_key == (namespace, name)]

@@ -1,0 +1,105 @@
+"""Which volume a claim gets. Source: component-helpers `storage/volume/pv_helpers.go`, FindMatchingVolume."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Set
+from fractions import Fraction
+from functools import cached_property
+from typing import Final
+
+from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Class, Node, Volume, volumes_naming
+from knarr.controllers.runtime.declare import Views
+from knarr.kits.quantity import amount
+
+NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
+
+
+class Matcher:
+    """For one reconcile. It sorts the free volumes once, however many claims ask."""
+
+    def __init__(self, views: Views) -> None:
+        self._views = views
+
+    def best(self, claim: Claim, taken: Set[str]) -> Volume | None:
+        """For a claim that names no volume: one that is reserved for it, or else the free one with the fewest access
+        modes, and of those the smallest. taken: the names of volumes to leave out."""
+        reserved = [
+            volume
+            for volume in volumes_naming(self._views, claim.namespace, claim.name)
+            if volume.name not in taken and _is_reserved(volume, claim)
+        ]
+        if reserved:
+            # A binding that has begun is finished.
+            return min(reserved, key=lambda volume: (volume.phase != "Bound", not volume.claim_uid, _rank(volume)))
+        return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
+
+    def acceptable(self, claim: Claim, volumes: Iterable[Volume]) -> Iterator[Volume]:
+        """Those of these free volumes that the binder may choose for a claim.
+
+        If the class waits for a pod, the scheduler chooses. A scheduler of an earlier release names only a node, also
+        for a class that creates no volumes, and leaves the choice among that node's volumes to the binder.
+        """
+        found, node = self._views[Class].get("", claim.storage_class), None
+        if found is not None and found.waits:
+            node = self._views[Node].get("", claim.says(SELECTED_NODE))
+            if node is None or found.provisioner != NO_PROVISIONER:
+                return
+        selector = claim.get("selector")
+        selected = {volume.name for volume in self._views[Volume].selected(selector, "")} if selector else None
+        for volume in volumes:
+            if volume.storage_class != claim.storage_class or (selected is not None and volume.name not in selected):
+                continue
+            if not mismatch(volume, claim) and (node is None or _reaches(volume, node)):
+                yield volume
+
+    @cached_property
+    def _free(self) -> list[Volume]:
+        available = self._views[Volume].with_field("status.phase", "Available")
+        return sorted((volume for volume in available if volume.is_free), key=_rank)
+
+
+def mismatch(volume: Volume, claim: Claim) -> str:
+    """Why a claim cannot have a free volume, apart from nodes and labels; "" if it can."""
+    if volume.deleted is not None:
+        return f'the volume is marked for deletion "{volume.name}"'
+    if _is_too_small(volume, claim):
+        return "requested PV is too small"
+    if volume.storage_class != claim.storage_class:
+        return "storageClassName does not match"
+    return _incompatibility(volume, claim)
+
+
+def modes_differ(volume: Volume, claim: Claim) -> bool:
+    return bool((volume.get("volumeMode") or "Filesystem") != (claim.get("volumeMode") or "Filesystem"))
+
+
+def _is_reserved(volume: Volume, claim: Claim) -> bool:
+    """Whoever wrote the claimRef has chosen the volume, so its class and labels do not count."""
+    is_usable = volume.deleted is None or volume.phase == "Bound"
+    return (
+        volume.is_for(claim) and is_usable and not _is_too_small(volume, claim) and not _incompatibility(volume, claim)
+    )
+
+
+def _incompatibility(volume: Volume, claim: Claim) -> str:
+    if (volume.get("volumeAttributesClassName") or "") != (claim.get("volumeAttributesClassName") or ""):
+        return "volumeAttributesClassName does not match"
+    if modes_differ(volume, claim):
+        return "incompatible volumeMode"
+    if not set(claim.get("accessModes") or ()) <= set(volume.get("accessModes") or ()):
+        return "incompatible accessMode"
+    return ""
+
+
+def _is_too_small(volume: Volume, claim: Claim) -> bool:
+    return amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
+
+
+def _rank(volume: Volume) -> tuple[int, Fraction, str]:
+    return len(set(volume.get("accessModes") or ())), amount(volume.get("capacity"), "storage"), volume.name
+
+
+def _reaches(volume: Volume, node: Node) -> bool:
+    from knarr.pods import Placement
+
+    return Placement(volume.affinity).selects(node.name, node.labels)

@@ -1,0 +1,46 @@
+"""The finalizer by which a protection controller keeps an object that is in use."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from knarr.client.protocol import Resource
+from knarr.controllers.runtime.plan import Write
+
+
+class Protected(Protocol):
+    """A row with its finalizers."""
+
+    @property
+    def namespace(self) -> str: ...
+    @property
+    def name(self) -> str: ...
+    @property
+    def uid(self) -> str: ...
+    @property
+    def revision(self) -> int: ...
+    @property
+    def deleted(self) -> str | None: ...
+    @property
+    def finalizers(self) -> list[str] | None: ...
+
+
+def is_held(row: Protected, finalizer: str) -> bool:
+    """Whether the object is deleted, and waits for this finalizer."""
+    return row.deleted is not None and finalizer in (row.finalizers or ())
+
+
+def protect(resource: Resource, row: Protected, finalizer: str) -> list[Write]:
+    """Adds the finalizer if it is missing, as after `kubectl replace`. A deleted object cannot get one."""
+    if row.deleted is not None or finalizer in (row.finalizers or ()):
+        return []
+    return [_replace(resource, row, [*(row.finalizers or ()), finalizer])]
+
+
+def unprotect(resource: Resource, row: Protected, finalizer: str) -> Write:
+    return _replace(resource, row, [each for each in row.finalizers or () if each != finalizer])
+
+
+def _replace(resource: Resource, row: Protected, finalizers: list[str]) -> Write:
+    body = {"metadata": {"finalizers": finalizers or None}}
+    return Write("patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, missing_ok=True)
