@@ -8,6 +8,7 @@ its cache; here the runner does that.
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -15,6 +16,7 @@ from knarr.client.protocol import Object
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.count import Change, Count, Ending, Numbers, release, writes
 from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Maker, Outcome, Pod, value
+from knarr.controllers._job.restarts import Restarts
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import PODS, controller_reference, parse_time, split
@@ -28,6 +30,17 @@ _PODS_A_NEW_ONE: Final = 20
 # time. A reconcile takes a tenth of that.
 _PODS_A_SECOND: Final = 20_000
 _FEW: Final = 100  # up to this many pods, each change leads to a reconcile
+_READ_AGAIN: Final = 1.0  # seconds until more pods with restarts are read
+
+
+@dataclass(slots=True)
+class _Memory:
+    """What is known about one Job beyond the views. rests_until: the earliest next reconcile of a large Job."""
+
+    uid: str
+    rests_until: datetime | None = None
+    streak: backoff.Streak = field(default_factory=backoff.Streak)
+    restarts: Restarts = field(default_factory=Restarts)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -35,9 +48,18 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     job = views[Job].get(*split(key))
     if job is None or job.finished or not job.ours:
-        views.memory.pop(key, None)
+        known = views.memory.pop(key, None)
+        if job is not None and known is not None and known.uid == job.uid and _too_many_succeeded(job):
+            words = "Too many succeeded pods running after completion count reached"
+            plan.events.append(_warning(job, "TooManySucceededPods", words))
         return plan
-    plan.requeue_after = _rest(views.memory.get(key), now)
+    if (job.spec or {}).get("completionMode") not in (None, "NonIndexed", "Indexed"):
+        words = "Skipped Job sync because completion mode is unknown"
+        return Plan(events=[_warning(job, "UnknownCompletionMode", words)])
+    memory: _Memory | None = views.memory.get(key)
+    if memory is None or memory.uid != job.uid:
+        memory = views.memory[key] = _Memory(job.uid)
+    plan.requeue_after = _rest(memory.rests_until, now)
     if plan.requeue_after is not None:
         return plan
     pods = _claim(views, plan, job)
@@ -45,26 +67,38 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     count = Count(job, pods, views[Detail], views[Outcome], now)
     numbers = count.seen()
-    ending = _ending(count, plan)
+    ending = _ending(count, plan, _restarted(views, count, plan, memory.restarts))
+    if count.index_limit is None:
+        ended = [pod for pod in pods if pod.phase == "Succeeded" or count.failed(pod)]
+        memory.streak.update([pod for pod in ended if count.valid(pod)], count.ended_at)
     change: Change = ""
     if ending is not None:
         _remove(count, plan, count.active, tracked=True)
         numbers = _without(numbers, count.active)
     else:
         if job.deleted is None:
-            numbers = _manage(count, plan, numbers)
+            numbers = _manage(count, plan, numbers, memory.streak.wait(now))
         if _complete(count, numbers):
             ending = Ending(True, "CompletionsReached", "Reached expected number of succeeded pods")
         elif job.deleted is None:
             change = _suspension(count)
     if plan.writes:
-        # Whatever happens to the creations and deletions, ended pods are counted.
-        plan.failed = lambda error: writes(count, count.seen(), None, "", 0)
+        # Even if a creation or deletion fails, ended pods are counted and a resumed Job starts its deadline.
+        plan.failed = lambda error: writes(count, count.seen(), None, change, 0)
     group = max((write.group for write in plan.writes), default=-1) + 1
     plan.writes += writes(count, numbers, ending, change, group)
     if len(pods) > _FEW and len(plan.writes) < _BURST:
-        views.memory[key] = now + timedelta(seconds=len(pods) / _PODS_A_SECOND)
+        memory.rests_until = now + timedelta(seconds=len(pods) / _PODS_A_SECOND)
     return plan
+
+
+def _too_many_succeeded(job: Job) -> bool:
+    completions = (job.spec or {}).get("completions")
+    return job.is_true("Complete") and completions is not None and (job.status or {}).get("succeeded", 0) > completions
+
+
+def _warning(job: Job, reason: str, message: str) -> Event:
+    return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, "Warning")
 
 
 def _rest(until: datetime | None, now: datetime) -> float | None:
@@ -97,8 +131,8 @@ def _patch(pod: Pod, body: Object) -> Write:
     return Write("patch", PODS, pod.namespace, pod.name, body, patch_type="strategic", uid=pod.uid, missing_ok=True)
 
 
-def _ending(count: Count, plan: Plan) -> Ending | None:
-    """Why the Job ends early. An earlier decision stays."""
+def _ending(count: Count, plan: Plan, restarted: bool) -> Ending | None:
+    """Why the Job ends early. An earlier decision stays. restarted: its containers have restarted too often."""
     spec = count.spec
     for each in count.status.get("conditions") or ():
         if each["type"] in ("SuccessCriteriaMet", "FailureTarget") and each["status"] == "True":
@@ -108,8 +142,7 @@ def _ending(count: Count, plan: Plan) -> Ending | None:
             message = count.verdict(pod).message if count.failed(pod) else ""
             if message:
                 return Ending(False, "PodFailurePolicy", message)
-    limit = spec.get("backoffLimit", 6)
-    if count.failures > limit or _restarted(count, limit):
+    if count.failures > spec.get("backoffLimit", 6) or restarted:
         return Ending(False, "BackoffLimitExceeded", "Job has reached the specified backoff limit")
     deadline = spec.get("activeDeadlineSeconds")
     if deadline is not None and not spec.get("suspend"):
@@ -131,13 +164,15 @@ def _ending(count: Count, plan: Plan) -> Ending | None:
     return Ending(True, "SuccessPolicy", met) if met else None
 
 
-def _restarted(count: Count, limit: int) -> bool:
-    """Whether containers that are restarted in place have failed too often. For each pod, the worst container
-    counts."""
+def _restarted(views: Views, count: Count, plan: Plan, restarts: Restarts) -> bool:
+    """Whether containers that are restarted in place have failed too often."""
     if ((count.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
-    restarts = sum((pod.restarts or 0) + (pod.init_restarts or 0) for pod in count.pods if not pod.ended)
-    return restarts >= max(limit, 1)
+    if restarts.reach(max(count.spec.get("backoffLimit", 6), 1), count.pods, views):
+        return True
+    if not restarts.complete:
+        _look_again(plan, _READ_AGAIN)
+    return False
 
 
 def _complete(count: Count, numbers: Numbers) -> bool:
@@ -151,8 +186,8 @@ def _suspension(count: Count) -> Change:
     return "Resumed" if count.job.is_true("Suspended") else ""
 
 
-def _manage(count: Count, plan: Plan, numbers: Numbers) -> Numbers:
-    """Create or delete pods as needed; returns the numbers after the plan."""
+def _manage(count: Count, plan: Plan, numbers: Numbers, pause: float) -> Numbers:
+    """Create or delete pods as needed; returns the numbers after the plan. pause: the rest of the Job's back-off."""
     spec, active = count.spec, count.active
     parallelism = spec.get("parallelism", 1)
     if spec.get("suspend"):
@@ -170,6 +205,9 @@ def _manage(count: Count, plan: Plan, numbers: Numbers) -> Numbers:
         return _without(numbers, surplus)
     missing = wanted - len(active) - (numbers.terminating if count.waits else 0)
     if missing <= 0 or spec.get("suspend"):
+        return numbers
+    if pause:
+        _look_again(plan, pause)
         return numbers
     made = _make(count, plan, min(missing, _burst(count)))
     return Numbers(numbers.active + made, numbers.ready, numbers.terminating)
@@ -199,12 +237,6 @@ def _make(count: Count, plan: Plan, missing: int) -> int:
     job = count.job
     regarding = reference(JOBS, job.namespace, job.name, job.uid)
     numbered: list[int | None] = [None] * missing
-    if count.index_limit is None:
-        failures = [count.detail(pod) for pod in count.pods if count.failed(pod)]
-        pause = backoff.after(failures, (pod.ended_at for pod in count.pods if pod.phase == "Succeeded"), count.now)
-        if pause:
-            _look_again(plan, pause)
-            return 0
     if count.indexed:
         numbered = list(_indexes(count, plan, missing))
     maker = Maker(job)
@@ -232,7 +264,7 @@ def _indexes(count: Count, plan: Plan, missing: int) -> list[int]:
 
 def _index_pause(count: Count, index: int) -> float:
     pod = count.replaced[index]
-    return backoff.wait(sum(count.index_failures(pod)) + 1, backoff.ended_at(count.detail(pod)), count.now)
+    return backoff.wait(sum(count.index_failures(pod)) + 1, count.ended_at(pod), count.now)
 
 
 def _failures_before(count: Count, index: int) -> tuple[int, int]:
@@ -258,7 +290,8 @@ def _remove(count: Count, plan: Plan, pods: list[Pod], *, tracked: bool) -> None
                 pod.namespace,
                 pod.name,
                 uid=pod.uid,
-                group=1,
+                # A pod that has lost its finalizer is never counted, so it must not wait for the others.
+                group=1 if pod.tracked else 0,
                 missing_ok=True,
                 on_success=Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}"),
                 on_failure=Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning"),
@@ -295,7 +328,7 @@ CONTROLLER = Controller(
     writes=(
         Writes(JOBS, ("get",)),
         Writes(JOBS, ("patch",), "status", ("status",)),
-        Writes(PODS, ("create", "delete", "patch"), fields=("metadata.finalizers",)),
+        Writes(PODS, ("create", "delete", "get", "patch"), fields=("metadata.finalizers",)),
     ),
     reconcile=reconcile,
     extra_rules=({"apiGroups": ["batch"], "resources": ["jobs/finalizers"], "verbs": ["update"]},),

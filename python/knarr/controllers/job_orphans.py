@@ -8,14 +8,33 @@ Without this, the pods of a deleted Job would never disappear. Source: kubernete
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.controllers._job.count import release
-from knarr.controllers._job.pods import JOBS, TRACKING, Job
+from knarr.controllers._job.pods import CONTROLLER as CONTROLLER_NAME
+from knarr.controllers._job.pods import JOBS, TRACKING
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import PODS, split
-from knarr.controllers.runtime.plan import Plan
+from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+
+_JOB_NAME: Final = "metadata.ownerReferences[kind=Job].name"
+# One plan releases this many pods, or a twentieth of those of a large Job.
+_AT_ONCE: Final = 500
+_ROUNDS: Final = 20
+_NEXT_ROUND: Final = 0.1  # seconds
+
+
+class Ended(NamedTuple):
+    """The fields of a Job that tell when its pods have to be checked."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+    complete: Annotated[str | None, "status.conditions[type=Complete].status"]
+    failed: Annotated[str | None, "status.conditions[type=Failed].status"]
+    manager: Annotated[str | None, "spec.managedBy"]
 
 
 class Tracked(NamedTuple):
@@ -26,32 +45,52 @@ class Tracked(NamedTuple):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
+    job_name: Annotated[str | None, _JOB_NAME]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Pod."""
+    """key: namespace/name of a pod that has changed, or of a Job that has finished or disappeared. The pods of such a
+    Job may never change again."""
     plan = Plan()
-    pod = views[Tracked].get(*split(key))
-    if pod is None or TRACKING not in (pod.finalizers or ()):
-        return plan
-    owner = next((each for each in pod.owners or () if each.get("controller")), None)
-    if owner is not None:
-        if (owner["apiVersion"], owner["kind"]) != (JOBS.api_version, JOBS.kind):
-            return plan
-        job = views[Job].of_uid(owner["uid"])
-        if job is not None and not (job.finished and job.ours):
-            return plan
-    plan.writes.append(release(pod.namespace, pod.name, pod.uid, 0))
+    namespace, name = split(key)
+    pods = [pod for pod in views[Tracked].with_field(_JOB_NAME, name) if pod.namespace == namespace]
+    if (named := views[Tracked].get(namespace, name)) is not None and named.job_name != name:
+        pods.append(named)
+    orphans = [pod for pod in pods if TRACKING in (pod.finalizers or ()) and _orphaned(views, pod)]
+    batch = orphans[: max(_AT_ONCE, len(pods) // _ROUNDS)]
+    # The view of Jobs may be behind that of pods, so the server confirms that the Job of a live pod is gone.
+    owners = (_controller(pod) for pod in batch if pod.deleted is None)
+    unseen = {(each["name"], each["uid"]) for each in owners if each and views[Ended].of_uid(each["uid"]) is None}
+    plan.writes += [Write("absent", JOBS, namespace, job, uid=uid) for job, uid in sorted(unseen)]
+    plan.writes += [release(namespace, pod.name, pod.uid, 1) for pod in batch]
+    if len(batch) < len(orphans):
+        plan.requeue_after = _NEXT_ROUND
     return plan
+
+
+def _controller(pod: Tracked) -> dict[str, Any] | None:
+    return next((each for each in pod.owners or () if each.get("controller")), None)
+
+
+def _orphaned(views: Views, pod: Tracked) -> bool:
+    owner = _controller(pod)
+    if owner is None:
+        return True
+    if (owner["apiVersion"], owner["kind"]) != (JOBS.api_version, JOBS.kind):
+        return False
+    job = views[Ended].get(pod.namespace, owner["name"])
+    if job is None or job.uid != owner["uid"]:
+        return True
+    return "True" in (job.complete, job.failed) and job.manager in (None, CONTROLLER_NAME)
 
 
 CONTROLLER = Controller(
     name="job-orphans",
     account="job-orphans-controller",
     watches=(
-        Watch(JOBS, Job),
-        Watch(PODS, Tracked, (Itself(containing=("metadata.finalizers", TRACKING)),)),
+        Watch(JOBS, Ended, (Itself(),)),
+        Watch(PODS, Tracked, (Itself(containing=("metadata.finalizers", TRACKING)),), indexes=(_JOB_NAME,)),
     ),
-    writes=(Writes(PODS, ("patch",)),),
+    writes=(Writes(JOBS, ("get",)), Writes(PODS, ("patch",))),
     reconcile=reconcile,
 )

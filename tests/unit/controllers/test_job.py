@@ -301,7 +301,7 @@ def test_pods_of_a_deleted_job_are_let_go() -> None:
     run(w, lambda pod: None)
     w.remove(JOBS, "default", "j")
     w.settle()
-    assert pods(w)[0]["metadata"]["finalizers"] == [TRACKING], "the garbage collector has not deleted it yet"
+    assert pods(w)[0]["metadata"]["finalizers"] == []
     w.end(pods(w)[0], grace=30)
     w.settle()
     run(w, lambda pod: None)

@@ -1,16 +1,16 @@
 """The delay of a Job after failures: 10 s, doubling with each failure since the last success, up to 10 minutes.
 
-It is computed from the pods; Kubernetes keeps it in memory. Source: kubernetes
-`pkg/controller/job/backoff_utils.go`.
+Source: kubernetes `pkg/controller/job/backoff_utils.go`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from knarr.controllers._job.pods import Detail
+from knarr.controllers._job.pods import Detail, Outcome, Pod
 from knarr.controllers.runtime.objects import parse_time
 
 _FIRST: Final = timedelta(seconds=10)
@@ -19,13 +19,18 @@ _GRACE_SECONDS_MAX: Final = 2**31  # the API accepts more than a datetime can ho
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
-def ended_at(pod: Detail) -> datetime:
-    """When its last container ended. If nobody saw the end, the time when it was deleted or was last ready."""
+def ended_at(pod: Detail, outcome: Outcome) -> datetime:
+    """When its last container ended, sidecars included. If nobody saw all of them end, the time when it was last ready
+    or was deleted."""
+    states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]
+    if pod.phase in ("Succeeded", "Failed") and pod.ended_at and all("terminated" in state for state in states):
+        # Times in the same format can be compared as text.
+        return parse_time(max(pod.ended_at, pod.init_ended_at or "")) or _NEVER
     unready = parse_time(pod.ready_since) if pod.ready == "False" else None
     deleted = parse_time(pod.deleted)
     if deleted is not None:
         deleted -= timedelta(seconds=min(pod.grace or 0, _GRACE_SECONDS_MAX))
-    return parse_time(pod.ended_at) or unready or deleted or parse_time(pod.created) or _NEVER
+    return unready or deleted or parse_time(pod.created) or _NEVER
 
 
 def wait(failures: int, last: datetime, now: datetime) -> float:
@@ -36,12 +41,33 @@ def wait(failures: int, last: datetime, now: datetime) -> float:
     return max(0.0, (last + pause - now).total_seconds())
 
 
-def after(failed: Iterable[Detail], succeeded: Iterable[str | None], now: datetime) -> float:
-    """The same, based on the failures since the last success. succeeded: the times of successes."""
-    ends = [ended_at(pod) for pod in failed]
-    if not ends:
-        return 0.0
-    # Times in the same format can be compared as text.
-    success = parse_time(max(filter(None, succeeded), default=None)) or _NEVER
-    since = [end for end in ends if end > success]
-    return wait(len(since), max(since), now) if since else 0.0
+@dataclass(slots=True)
+class Streak:
+    """The failures of a Job since its last success. They are kept in memory, because an evicted or deleted pod
+    disappears as soon as it is counted. seen: the ended pods that still had their finalizer at the last update; None
+    before the first one."""
+
+    failures: int = 0
+    last: datetime = _NEVER
+    seen: frozenset[str] | None = None
+
+    def update(self, ended: list[Pod], time_of: Callable[[Pod], datetime]) -> None:
+        """ended: the pods that have succeeded or count as failed. The first update also takes those that were counted
+        before this process started. It cannot take deleted ones, which the Job may have stopped itself."""
+        if self.seen is None:
+            new = [pod for pod in ended if pod.tracked or pod.deleted is None]
+        else:
+            new = [pod for pod in ended if pod.tracked and pod.uid not in self.seen]
+        self.seen = frozenset(pod.uid for pod in ended if pod.tracked)
+        failures = [time_of(pod) for pod in new if pod.phase != "Succeeded"]
+        if len(failures) < len(new):
+            self.failures, self.last = 0, _NEVER
+            if failures:
+                success = max(time_of(pod) for pod in new if pod.phase == "Succeeded")
+                failures = [time for time in failures if time > success]
+        self.failures += len(failures)
+        self.last = max([self.last, *failures])
+
+    def wait(self, now: datetime) -> float:
+        """Seconds until the next pod may be created."""
+        return wait(self.failures, self.last, now)

@@ -13,13 +13,14 @@ For an indexed Job, a success is recorded by its index and needs no uid. Source:
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import cached_property
 from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
-from knarr.controllers._job import indexes, policy
+from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.indexes import Intervals
 from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Outcome, Pod, failures
 from knarr.controllers.runtime.declare import Lens
@@ -80,6 +81,8 @@ class Count:
         uncounted = self.status.get("uncountedTerminatedPods") or {}
         self.uncounted_successes: list[str] = uncounted.get("succeeded") or []
         self.uncounted_failures: list[str] = uncounted.get("failed") or []
+        #: These keep the outcome that the status has for them, even if their phase changes.
+        self.uncounted = {*self.uncounted_successes, *self.uncounted_failures}
         self.active = [pod for pod in self.pods if pod.active]
 
     def detail(self, pod: Pod) -> Detail:
@@ -93,6 +96,9 @@ class Count:
         found = self.outcomes.get(pod.namespace, pod.name)
         assert found is not None
         return found
+
+    def ended_at(self, pod: Pod) -> datetime:
+        return backoff.ended_at(self.detail(pod), self.outcome(pod))
 
     def index_failures(self, pod: Pod) -> tuple[int, int]:
         return failures(self.detail(pod))
@@ -116,12 +122,12 @@ class Count:
     @cached_property
     def new_successes(self) -> list[Pod]:
         """It has ended, and is neither counted nor about to be."""
-        known = set(self.uncounted_successes)
+        known = self.uncounted
         return [p for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p) and p.uid not in known]
 
     @cached_property
     def new_failures(self) -> list[Pod]:
-        known = set(self.uncounted_failures)
+        known = self.uncounted
         return [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p) and p.uid not in known]
 
     @cached_property
@@ -132,17 +138,23 @@ class Count:
 
     @cached_property
     def succeeded_indexes(self) -> Intervals:
-        before = indexes.parse(self.status.get("completedIndexes") or "", self.completions or 0)
+        """An index keeps its first outcome, because the server refuses a status that has it in both lists."""
         ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p))
-        return indexes.union(before, indexes.of(ended))
+        return self._extended("completedIndexes", ended, self._recorded("failedIndexes"))
 
     @cached_property
     def failed_indexes(self) -> Intervals | None:
         """None if failures are not limited per index."""
         if self.index_limit is None:
             return None
-        before = indexes.parse(self.status.get("failedIndexes") or "", self.completions or 0)
-        return indexes.union(before, indexes.of(pod.number for pod in self.pods if self._ends_index(pod)))
+        ended = (pod.number for pod in self.pods if self._ends_index(pod))
+        return self._extended("failedIndexes", ended, self.succeeded_indexes)
+
+    def _recorded(self, name: str) -> Intervals:
+        return indexes.parse(self.status.get(name) or "", self.completions or 0)
+
+    def _extended(self, name: str, new: Iterable[int], excluded: Intervals) -> Intervals:
+        return indexes.union(self._recorded(name), indexes.of(n for n in new if not indexes.has(excluded, n)))
 
     def _ends_index(self, pod: Pod) -> bool:
         if not (pod.tracked and self.valid(pod) and self.failed(pod)):
@@ -169,13 +181,10 @@ class Count:
             self.failed_indexes or [],
             indexes.of(p.number for p in self.active if p.number >= 0),
         )
-        last: dict[int, Pod] = {}
-        for pod in self.new_failures:
-            if not indexes.has(taken, pod.number) and (
-                pod.number not in last or sum(self.index_failures(last[pod.number])) <= sum(self.index_failures(pod))
-            ):
-                last[pod.number] = pod
-        return last
+        waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p)]
+        waiting = [pod for pod in waiting if not indexes.has(taken, pod.number)]
+        waiting.sort(key=lambda pod: (sum(self.index_failures(pod)), self.ended_at(pod)))
+        return {pod.number: pod for pod in waiting}
 
     def seen(self) -> Numbers:
         ready = sum(pod.ready == "True" for pod in self.active)
@@ -191,7 +200,9 @@ def writes(count: Count, numbers: Numbers, ending: Ending | None, change: Change
     tally = _tally(count, ending)
     now = format_time(count.now)
     start = count.status.get("startTime")
-    if change == "Resumed" or (start is None and not count.spec.get("suspend")):
+    # The server requires a start time of a finished Job, unless that had nothing to do.
+    started = not count.spec.get("suspend") or (ending is not None and count.completions != 0)
+    if change == "Resumed" or (start is None and started):
         start = now
     common = _numbers(numbers) | {"startTime": start, "conditions": _conditions(count, ending, change, now) or None}
     first = common | _counters(count, tally)
@@ -209,10 +220,11 @@ def writes(count: Count, numbers: Numbers, ending: Ending | None, change: Change
     revision = count.job.revision
     if not tally.letting_go:
         return _status(count, count.status, last, group, event or done, revision)
+    before = _status(count, count.status, first, group, event, revision)
     return [
-        *_status(count, count.status, first, group, event, revision),
+        *before,
         *(release(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.letting_go),
-        *_status(count, first, last, group + 2, done),
+        *_status(count, first, last, group + 2, done, 0 if before else revision),
     ]
 
 
@@ -264,20 +276,22 @@ def _tally(count: Count, ending: Ending | None) -> _Tally:
         int(count.status.get("failed") or 0) + len(count.uncounted_failures) - len(failing),
         succeeding,
         failing,
-        [],
+        # Every uid that becomes a number must lose its finalizer in the same plan, or its pod would count again.
+        [pod for pod in count.pods if pod.uid in count.uncounted and pod.tracked],
     )
-    known = {*count.uncounted_successes, *count.uncounted_failures}
     kept = {pod.uid for pod in count.replaced.values()}
     all_go = ending is not None or count.job.deleted is not None
     room = max(_AT_ONCE, len(count.pods) // _ROUNDS) - len(succeeding) - len(failing)
     for pod in count.pods:
+        if not pod.tracked or pod.uid in count.uncounted:
+            continue
         succeeded, failed = pod.phase == "Succeeded", count.failed(pod)
-        if not pod.tracked or not (all_go or succeeded or (failed and pod.uid not in kept)):
+        if not (all_go or succeeded or (failed and pod.uid not in kept)):
             continue
         if room <= 0:
             return replace(tally, more=True)
         tally.letting_go.append(pod)
-        if pod.uid in known or not count.valid(pod):
+        if not count.valid(pod):
             continue
         if succeeded:
             room -= 1

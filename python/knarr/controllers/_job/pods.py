@@ -16,6 +16,7 @@ FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
 IGNORED: Final = "batch.kubernetes.io/job-index-ignored-failure-count"
 CONTROLLER: Final = "kubernetes.io/job-controller"
 _INDEX_VARIABLE: Final = "JOB_COMPLETION_INDEX"
+_COUNT_MAX: Final = 2**31 - 1
 _PREFIX_MAX: Final = 58  # maximum length of a generated name without its random part
 
 
@@ -55,9 +56,11 @@ class Pod(NamedTuple):
     completion: Annotated[str | None, f"metadata.annotations['{INDEX}']"]
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
-    ended_at: Annotated[str | None, "status.containerStatuses[max].state.terminated.finishedAt"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
+    # These two wake the Job when a container fails that does not have the most restarts.
+    crashed_at: Annotated[str | None, "status.containerStatuses[max].lastState.terminated.finishedAt"]
+    init_crashed_at: Annotated[str | None, "status.initContainerStatuses[max].lastState.terminated.finishedAt"]
 
     @property
     def tracked(self) -> bool:
@@ -98,11 +101,13 @@ class Detail(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
     ended_at: Annotated[str | None, "status.containerStatuses[max].state.terminated.finishedAt"]
+    init_ended_at: Annotated[str | None, "status.initContainerStatuses[max].state.terminated.finishedAt"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
+    init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
 
 
 class Outcome(NamedTuple):
-    """How a failed pod ended, for the policies that need it. The view does not store this for other pods."""
+    """How a failed pod ended, for the policies that need it. Of other pods the view stores only `disrupted`."""
 
     namespace: str
     name: str
@@ -111,11 +116,13 @@ class Outcome(NamedTuple):
     conditions: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].conditions"]
     containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].containerStatuses"]
     init_containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].initContainerStatuses"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
 def failures(pod: Detail) -> tuple[int, int]:
     """How many pods of this index failed before it: those that count, and those that a policy ignores."""
-    return _annotations.number(pod.failures), _annotations.number(pod.ignored)
+    counted, ignored = _annotations.number(pod.failures), _annotations.number(pod.ignored)
+    return counted if counted <= _COUNT_MAX else 0, ignored if ignored <= _COUNT_MAX else 0
 
 
 def value(pod: Detail) -> tuple[Any, ...]:
@@ -129,7 +136,8 @@ def value(pod: Detail) -> tuple[Any, ...]:
     ready = pod.ready == "True"
     since = newer(pod.ready_since) if ready else 0.0
     phase = phases.get(pod.phase or "Pending", 0)
-    return bool(pod.node), phase, ready, since, -(pod.restarts or 0), newer(pod.created), pod.name
+    restarts = -(pod.restarts or 0), -(pod.init_restarts or 0)
+    return bool(pod.node), phase, ready, since, restarts, newer(pod.created), pod.name
 
 
 class Maker:

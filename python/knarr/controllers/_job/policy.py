@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.controllers._job import indexes
 from knarr.controllers._job.indexes import Intervals
 from knarr.controllers._job.pods import Outcome
+
+_ACTIONS: Final = ("Count", "FailIndex", "FailJob", "Ignore")
 
 
 class Verdict(NamedTuple):
@@ -22,9 +24,13 @@ class Verdict(NamedTuple):
 
 
 def judge(policy: Object | None, pod: Outcome) -> Verdict:
-    """The first matching rule decides. If none matches, the pod counts as failed."""
+    """The first matching rule decides. If none matches, the pod counts as failed. Rules with an action or an operator
+    of a later API level are skipped."""
+    conditions = pod.conditions or [{"type": "DisruptionTarget", "status": pod.disrupted}]
     for number, rule in enumerate((policy or {}).get("rules") or ()):
         action = rule["action"]
+        if action not in _ACTIONS:
+            continue
         if rule.get("onExitCodes"):
             ended = _ended(rule["onExitCodes"], (*(pod.containers or ()), *(pod.init_containers or ())))
             if ended is None:
@@ -32,7 +38,7 @@ def judge(policy: Object | None, pod: Outcome) -> Verdict:
             name, code = ended
             what = f"Container {name} for pod {pod.namespace}/{pod.name} failed with exit code {code}"
         else:
-            condition = _condition(rule.get("onPodConditions") or (), pod.conditions or ())
+            condition = _condition(rule.get("onPodConditions") or (), conditions)
             if condition is None:
                 continue
             what = f"Pod {pod.namespace}/{pod.name} has condition {condition}"
@@ -43,6 +49,8 @@ def judge(policy: Object | None, pod: Outcome) -> Verdict:
 
 def _ended(requirement: Object, statuses: Iterable[Object]) -> tuple[str, int] | None:
     """The name and exit code of the first failed container that matches a rule."""
+    if requirement["operator"] not in ("In", "NotIn"):
+        return None
     name, wanted = requirement.get("containerName"), requirement["operator"] == "In"
     for status in statuses:
         code = ((status.get("state") or {}).get("terminated") or {}).get("exitCode", 0)

@@ -1,0 +1,57 @@
+"""Counts the restarts in the pods of a Job with `restartPolicy: OnFailure`.
+
+The view has only the highest count of each pod, because the statuses of all containers of a cluster would take too
+much memory. So a pod with restarts is read from the server, once after each change. Source: kubernetes
+`pkg/controller/job/job_controller.go`, pastBackoffLimitOnFailure.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from knarr.client.errors import ApiError
+from knarr.client.protocol import Object
+from knarr.controllers._job.pods import Pod
+from knarr.controllers.runtime.declare import Question, Views
+from knarr.controllers.runtime.objects import PODS
+
+_READS_MAX: Final = 50  # pods per reconcile
+
+
+@dataclass(slots=True)
+class Restarts:
+    """sums: the restarts of all containers, by the uid and revision of their pod. complete: no pod is left to read."""
+
+    sums: dict[tuple[str, int], int] = field(default_factory=dict)
+    complete: bool = True
+
+    def reach(self, limit: int, pods: list[Pod], views: Views) -> bool:
+        """Whether the pending and running pods have this many restarts together. Until a pod is read, its highest
+        count stands in for its sum."""
+        restarted = [pod for pod in pods if _at_least(pod) and pod.phase in ("Pending", "Running")]
+        if sum(map(_at_least, restarted)) >= limit:
+            return True
+        sums = {key: self.sums[key] for key in map(_key, restarted) if key in self.sums}
+        unread = [pod for pod in restarted if _key(pod) not in sums][:_READS_MAX]
+        responses = views.ask(*(Question(PODS.path(pod.namespace, pod.name)) for pod in unread))
+        for pod, found in zip(unread, responses, strict=True):
+            if not isinstance(found, ApiError) and found["metadata"]["uid"] == pod.uid:
+                sums[_key(pod)] = _sum(found.get("status") or {})
+        self.sums, self.complete = sums, len(sums) == len(restarted)
+        return sum(sums.get(_key(pod), _at_least(pod)) for pod in restarted) >= limit
+
+
+def _key(pod: Pod) -> tuple[str, int]:
+    return pod.uid, pod.revision
+
+
+def _at_least(pod: Pod) -> int:
+    return (pod.restarts or 0) + (pod.init_restarts or 0)
+
+
+def _sum(status: Object) -> int:
+    if status.get("phase") not in ("Pending", "Running"):
+        return 0
+    containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
+    return sum(each.get("restartCount", 0) for each in containers)
