@@ -1,29 +1,35 @@
 """CronJob: creates a Job at each time of a schedule.
 
-A Job's name contains the minute at which it was due, so no Job is created twice, whatever fails in between. Each
-reconcile first updates the status of existing Jobs, then deletes old ones, then starts what is due, and finally
-waits for the next time. Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`.
+A Job's name contains the minute at which it was due, and the Job is not cleaned up before the status has that time. So
+no time runs twice, whatever fails in between. Each reconcile first updates the status from the existing Jobs, then
+deletes old ones and starts what is due, and finally waits for the next time.
+Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Annotated, Any, Final, Literal, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
+from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
-from knarr.controllers._cronjob.schedule import Schedule, due
+from knarr.controllers._cronjob.schedule import Clock, Schedule, due
 from knarr.controllers._job.pods import JOBS
 from knarr.controllers._ownership import beside
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, format_time, parse_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import ItsController, Itself
 
 CRON_JOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
+_JOB_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*")
 _LATE: Final = 0.1  # seconds that are added to a time before it is checked, because clocks differ
+# The groups of writes. Old Jobs are deleted together with the start, so that neither can block the other.
+_REPLACE, _START, _STATUS = range(3)
 
 
 class CronJob(NamedTuple):
@@ -57,14 +63,24 @@ class Child(NamedTuple):
         return "Complete" if self.complete == "True" else "Failed" if self.failed == "True" else ""
 
 
+class _Timetable(NamedTuple):
+    """The schedule that a CronJob had at its last reconcile. changed: when it replaced another one; 0 if unknown."""
+
+    uid: str
+    schedule: str | None
+    zone: str | None
+    changed: int = 0
+
+
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. active: the running Jobs, as in the new status."""
+    """The state of one reconcile. active: the running Jobs, as in the new status. told: the changes of the status."""
 
+    views: Views
     plan: Plan
     cronjob: CronJob
     jobs: list[Child]
-    now: int
+    now: float
     spec: Object
     status: Object
     active: list[Object]
@@ -83,51 +99,100 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     cronjob = views[CronJob].get(*split(key))
     if cronjob is None:
+        views.memory.pop(key, None)
         return plan
     status = cronjob.status or {}
     jobs = beside(cronjob, views[Child].controlled_by(cronjob.uid))
-    instant = int(now.timestamp())
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
-    work = _Work(plan, cronjob, jobs, instant, cronjob.spec or {}, status, active)
+    work = _Work(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
+    _check_active(work)
     _take_in(work)
-    _clean_up(work)
+    # The times are read from the Jobs, so those stay until the status has them. Its change wakes this key again.
+    if not work.told:
+        _clean_up(work)
+    observed = _status_writes(work)
+    changed = _schedule_changed(work, key)
     if cronjob.deleted is None:
         schedule = _schedule(work)
         if schedule is not None:
-            _start(work, schedule)
-    if work.active != (status.get("active") or []):
-        work.told["active"] = work.active or None
-    if work.told:
-        body = {"status": work.told}
-        plan.writes.append(
-            Write("patch", CRON_JOBS, cronjob.namespace, cronjob.name, body, "status", uid=cronjob.uid, group=2)
-        )
+            _start(work, schedule, changed)
+    if plan.writes:
+        plan.failed = lambda error: observed
+    plan.writes += _status_writes(work)
     return plan
 
 
+def _status_writes(work: _Work) -> list[Write]:
+    cronjob, told = work.cronjob, dict(work.told)
+    if work.active != (work.status.get("active") or []):
+        told["active"] = work.active or None
+    if not told:
+        return []
+    body = {"status": told}
+    return [Write("patch", CRON_JOBS, cronjob.namespace, cronjob.name, body, "status", uid=cronjob.uid, group=_STATUS)]
+
+
+def _check_active(work: _Work) -> None:
+    """Removes the Jobs that have finished or disappeared from the list of running ones. The view may not have a new Job
+    yet, so the server confirms that one is missing. Raises ApiError if it cannot tell."""
+    namespace, running = work.cronjob.namespace, []
+    for entry in work.active:
+        job = work.views[Child].get(namespace, entry["name"])
+        if job is not None and job.uid == entry["uid"]:
+            if job.outcome:
+                work.say("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
+            else:
+                running.append(entry)
+        elif _exists(work, entry["name"], entry["uid"]):
+            running.append(entry)
+        else:
+            work.say("MissingJob", f"Active job went missing: {entry['name']}")
+    work.active = running
+
+
+def _exists(work: _Work, name: str, uid: str) -> bool:
+    if not _JOB_NAME.fullmatch(name):  # a status may contain anything
+        return False
+    (found,) = work.views.ask(Question(JOBS.path(work.cronjob.namespace, name)))
+    if isinstance(found, NotFound):
+        return False
+    if isinstance(found, ApiError):
+        raise found
+    return bool(found["metadata"]["uid"] == uid)
+
+
 def _take_in(work: _Work) -> None:
-    """Updates the list of running Jobs, and the last success."""
+    """Adds new Jobs to the list of running ones, and updates the times of the last start and the last success."""
     known = {entry["uid"] for entry in work.active}
-    success = parse_time(work.status.get("lastSuccessfulTime"))
     for job in work.jobs:
-        if job.uid in known and job.outcome:
-            work.active = [entry for entry in work.active if entry["uid"] != job.uid]
-            work.say("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
-        elif job.uid not in known and not job.outcome and job.deleted is None:
-            if job.scheduled:
+        scheduled = _scheduled(work.cronjob, job)
+        if job.uid not in known and not job.outcome and job.deleted is None:
+            if scheduled is not None:
                 work.active.append(_entry(job))
             else:
                 words = f"Saw a job that the controller did not create or forgot: {job.name}"
                 work.say("UnexpectedJob", words, "Warning")
-        completed = parse_time(job.completed) if job.outcome == "Complete" else None
-        if completed is not None and (success is None or completed > success):
-            success = completed
-            work.told["lastSuccessfulTime"] = job.completed
-    there = {job.uid for job in work.jobs}
-    for entry in work.active:
-        if entry["uid"] not in there:
-            work.say("MissingJob", f"Active job went missing: {entry['name']}")
-    work.active = [entry for entry in work.active if entry["uid"] in there]
+        if scheduled is not None and scheduled.timestamp() <= work.now:
+            _advance(work, "lastScheduleTime", scheduled)
+        if job.outcome == "Complete" and (completed := parse_time(job.completed)) is not None:
+            _advance(work, "lastSuccessfulTime", completed)
+
+
+def _scheduled(cronjob: CronJob, job: Child) -> datetime | None:
+    """The time for which this controller created the Job. None for any other Job, such as a copy of one."""
+    time = parse_time(job.scheduled)
+    return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
+
+
+def _time(work: _Work, name: str) -> datetime | None:
+    """A time of the new status."""
+    return parse_time(work.told.get(name) or work.status.get(name))
+
+
+def _advance(work: _Work, name: str, time: datetime) -> None:
+    before = _time(work, name)
+    if before is None or time.replace(microsecond=0) > before:
+        work.told[name] = format_time(time)
 
 
 def _entry(job: Child) -> Object:
@@ -143,10 +208,10 @@ def _clean_up(work: _Work) -> None:
         ended = [job for job in work.jobs if job.outcome == outcome and job.deleted is None]
         ended.sort(key=lambda job: (job.started is None, job.started or "", job.name))
         for job in ended[: max(0, len(ended) - kept)]:
-            _delete(work, job.name, job.uid)
+            _delete(work, job.name, job.uid, _START)
 
 
-def _delete(work: _Work, name: str, uid: str) -> None:
+def _delete(work: _Work, name: str, uid: str, group: int) -> None:
     work.plan.writes.append(
         Write(
             "delete",
@@ -155,6 +220,7 @@ def _delete(work: _Work, name: str, uid: str) -> None:
             name,
             uid=uid,
             propagation="Background",
+            group=group,
             missing_ok=True,
             on_success=work.event("SuccessfulDelete", f"Deleted job {name}"),
             on_failure=work.event("FailedDelete", "Deleted job: {error}", "Warning"),
@@ -162,13 +228,23 @@ def _delete(work: _Work, name: str, uid: str) -> None:
     )
 
 
+def _schedule_changed(work: _Work, key: str) -> int:
+    """When this process last saw the schedule or the time zone change; 0 if never."""
+    current = _Timetable(work.cronjob.uid, work.spec.get("schedule"), work.spec.get("timeZone"))
+    before: _Timetable = work.views.memory.get(key, current)
+    if before.uid == current.uid:
+        same = (before.schedule, before.zone) == (current.schedule, current.zone)
+        current = before if same else current._replace(changed=int(work.now))
+    work.views.memory[key] = current
+    return current.changed
+
+
 def _schedule(work: _Work) -> Schedule | None:
     """None if nothing should be started; an event says why."""
     text, zone = work.spec.get("schedule", ""), work.spec.get("timeZone")
-    if work.spec.get("suspend"):
-        return None
     try:
-        return Schedule(text, zone)
+        Clock(zone)
+        return None if work.spec.get("suspend") else Schedule(text, zone)
     except ZoneInfoNotFoundError:
         work.say("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
     except ValueError as error:
@@ -176,11 +252,11 @@ def _schedule(work: _Work) -> Schedule | None:
     return None
 
 
-def _start(work: _Work, schedule: Schedule) -> None:
-    """Plan the Job that is due, if one may be started, and requeue for the next time."""
-    spec, cronjob, now = work.spec, work.cronjob, work.now
-    last = parse_time(work.status.get("lastScheduleTime"))
-    since = last or parse_time(cronjob.created)
+def _start(work: _Work, schedule: Schedule, changed: int) -> None:
+    """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
+    changed. Its times before that were never due, so they are not missed."""
+    spec, now = work.spec, int(work.now)
+    since = _time(work, "lastScheduleTime") or parse_time(work.cronjob.created)
     begin = int(since.timestamp()) if since else now
     try:
         found = due(schedule, begin, now)
@@ -189,12 +265,12 @@ def _start(work: _Work, schedule: Schedule) -> None:
         return
     following = schedule.after(begin if found.latest is None else found.latest)
     if following is not None:
-        work.plan.requeue_after = following - now + _LATE
-    if found.latest is None:
+        work.plan.requeue_after = following - work.now + _LATE
+    if found.latest is None or found.latest < changed:
         return
     deadline = spec.get("startingDeadlineSeconds")
     if deadline is not None and found.latest + deadline < now:
-        when = datetime.fromtimestamp(found.latest, UTC).strftime("%a, %d %b %Y %H:%M:%S UTC")
+        when = datetime.fromtimestamp(found.latest, UTC).strftime("%a, %d %b %Y %H:%M:%S %z")
         work.say("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
         return
     if found.many and (deadline is None or due(schedule, max(begin, now - deadline), now).many):
@@ -208,6 +284,12 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
     name = _job_name(cronjob, time)
     if any(entry["name"] == name for entry in work.active):
         return
+    started = datetime.fromtimestamp(time, UTC)
+    if work.views[Child].get(cronjob.namespace, name) is not None:
+        # The name is taken: by an earlier time in the same minute, or by a Job of another owner.
+        if any(job.name == name for job in work.jobs):
+            _advance(work, "lastScheduleTime", started)
+        return
     policy = spec.get("concurrencyPolicy")
     if policy == "Forbid" and work.active:
         words = "Not starting job because prior execution is running and concurrency policy is Forbid"
@@ -215,7 +297,7 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
         return
     if policy == "Replace":
         for entry in work.active:
-            _delete(work, entry["name"], entry["uid"])
+            _delete(work, entry["name"], entry["uid"], _REPLACE)
         work.active = []
     work.plan.writes.append(
         Write(
@@ -223,14 +305,14 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
             JOBS,
             cronjob.namespace,
             body=_job(cronjob, name, time, schedule),
-            group=1,
+            group=_START,
             exists_ok=True,
             on_success=work.event("SuccessfulCreate", f"Created job {name}"),
             on_failure=work.event("FailedCreate", "Error creating job: {error}", "Warning"),
         )
     )
     # The next reconcile sees the Job and adds it to the list of running ones.
-    work.told["lastScheduleTime"] = format_time(datetime.fromtimestamp(time, UTC))
+    _advance(work, "lastScheduleTime", started)
 
 
 def _job_name(cronjob: CronJob, time: int) -> str:
@@ -265,7 +347,7 @@ CONTROLLER = Controller(
     ),
     writes=(
         Writes(CRON_JOBS, ("patch",), "status", ("status",)),
-        Writes(JOBS, ("create", "delete")),
+        Writes(JOBS, ("create", "delete", "get")),
     ),
     reconcile=reconcile,
     extra_rules=({"apiGroups": ["batch"], "resources": ["cronjobs/finalizers"], "verbs": ["update"]},),

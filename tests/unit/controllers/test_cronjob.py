@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.controllers import cronjob
 from knarr.controllers._cronjob.schedule import Schedule, due
 from knarr.controllers._job.pods import JOBS
 from knarr.controllers.cronjob import CRON_JOBS
 from support import START, World
+from test_job_failures import step_refusing
 
 KEY = "default/c"
 DONE = {"type": "Complete", "status": "True"}
@@ -163,7 +165,7 @@ def test_missed_times() -> None:
     w = world(created=START - timedelta(minutes=15), startingDeadlineSeconds=60)
     later(w, minutes=5)
     assert w.of(JOBS) == []
-    assert w.events[0] == ("MissSchedule", "Missed scheduled time to start a job: Thu, 01 Jan 2026 00:00:00 UTC")
+    assert w.events[0] == ("MissSchedule", "Missed scheduled time to start a job: Thu, 01 Jan 2026 00:00:00 +0000")
 
 
 def test_history() -> None:
@@ -182,6 +184,7 @@ def test_history() -> None:
     [
         ({"suspend": True}, None),
         ({"timeZone": "Mars/Base"}, "UnknownTimeZone"),
+        ({"timeZone": "Mars/Base", "suspend": True}, "UnknownTimeZone"),
         ({"schedule": "x"}, "UnparseableSchedule"),
         ({"schedule": "0 0 31 2 *"}, "InvalidSchedule"),
     ],
@@ -203,6 +206,130 @@ def test_jobs_of_others_and_lost_ones() -> None:
     w.settle()
     assert w.events[-1][0] in ("MissingJob", "UnexpectedJob") and "active" not in status(w)
     assert names(w) == ["by-hand"], "what is deleted is not started again"
+
+
+def change(w: World, **spec: Any) -> None:
+    before = w.objects[CRON_JOBS, "default", "c"]
+    w.put(CRON_JOBS, before | {"spec": before["spec"] | spec})
+
+
+def test_the_wait_ends_just_after_the_next_time() -> None:
+    w = world()
+    w.now = START + timedelta(seconds=0.95)
+    assert w.plan("cronjob", KEY).requeue_after == pytest.approx(599.15)
+
+
+@pytest.mark.parametrize("seen_running", [False, True])
+def test_a_time_does_not_run_again_after_its_status_was_lost(seen_running: bool) -> None:
+    w = world(successfulJobsHistoryLimit=0)
+    w.now += timedelta(minutes=10)
+    step_refusing(w, lambda write: write.subresource == "status", "cronjob", KEY)
+    if seen_running:
+        w.settle()
+    end(w, w.of(JOBS)[0])
+    step_refusing(w, lambda write: write.subresource == "status", "cronjob", KEY)
+    w.settle()
+    assert names(w) == [] and [reason for reason, _ in w.events].count("SuccessfulCreate") == 1
+    assert status(w)["lastScheduleTime"] == status(w)["lastSuccessfulTime"] == "2026-01-01T00:10:00Z"
+
+
+def test_an_old_job_that_cannot_be_deleted_does_not_block_the_next() -> None:
+    w = world()
+    later(w, minutes=10)
+    end(w, w.of(JOBS)[0])
+    w.settle()
+    change(w, successfulJobsHistoryLimit=0)
+    w.now += timedelta(minutes=10)
+    for _ in range(2):
+        step_refusing(w, lambda write: write.verb == "delete", "cronjob", KEY)
+    assert len(names(w)) == 2 and status(w)["lastScheduleTime"] == "2026-01-01T00:20:00Z"
+
+
+def test_status_and_history_are_updated_while_no_job_can_be_created() -> None:
+    w = world(successfulJobsHistoryLimit=0)
+    later(w, minutes=10)
+    end(w, w.of(JOBS)[0])
+    w.now += timedelta(minutes=10)
+    for _ in range(2):
+        step_refusing(w, lambda write: write.verb == "create", "cronjob", KEY)
+    assert names(w) == []
+    assert status(w) == {"lastScheduleTime": "2026-01-01T00:10:00Z", "lastSuccessfulTime": "2026-01-01T00:10:00Z"}
+
+
+def test_a_job_that_cannot_be_replaced_blocks_the_next() -> None:
+    w = world(concurrencyPolicy="Replace")
+    later(w, minutes=10)
+    first = names(w)
+    w.now += timedelta(minutes=10)
+    step_refusing(w, lambda write: write.verb == "delete", "cronjob", KEY)
+    assert names(w) == first == [entry["name"] for entry in status(w)["active"]]
+
+
+def test_forbid_holds_while_the_view_lacks_the_running_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    w = world(concurrencyPolicy="Forbid")
+    w.stalled.add(JOBS)
+    w.put(JOBS, {"metadata": {"namespace": "default", "name": "c-1", "uid": "one"}})
+    w.put(CRON_JOBS, w.of(CRON_JOBS)[0] | {"status": {"active": [{"name": "c-1", "uid": "one"}]}})
+    later(w, minutes=10)
+    assert names(w) == ["c-1"] and [reason for reason, _ in w.events] == ["JobAlreadyActive"]
+    monkeypatch.setattr(w, "respond", lambda question: ApiError(500, "InternalError", "down"))
+    with pytest.raises(ApiError, match="down"):
+        w.plan("cronjob", KEY)
+
+
+def test_a_job_that_loses_its_owner_is_active_until_it_finishes() -> None:
+    w = world(concurrencyPolicy="Forbid")
+    later(w, minutes=10)
+    w.put(JOBS, {"metadata": w.of(JOBS)[0]["metadata"] | {"ownerReferences": []}})
+    later(w, minutes=10)
+    assert len(names(w)) == 1
+    end(w, w.of(JOBS)[0])
+    later(w, minutes=10)
+    assert len(names(w)) == 2
+
+
+def test_a_job_of_another_owner_with_the_same_name_is_no_run() -> None:
+    w = world(concurrencyPolicy="Replace")
+    later(w, minutes=10)
+    w.put(JOBS, {"metadata": {"namespace": "default", "name": f"c-{int(START.timestamp()) // 60 + 20}"}})
+    later(w, minutes=10)
+    assert len(names(w)) == 2 and status(w)["lastScheduleTime"] == "2026-01-01T00:10:00Z"
+    assert [reason for reason, _ in w.events] == ["SuccessfulCreate"]
+
+
+def test_a_copy_of_a_job_is_not_replaced() -> None:
+    w = world(concurrencyPolicy="Replace")
+    later(w, minutes=10)
+    w.put(JOBS, {"metadata": w.of(JOBS)[0]["metadata"] | {"name": "copy", "uid": "copy"}})
+    later(w, minutes=10)
+    assert "copy" in names(w)
+
+
+@pytest.mark.parametrize("spec", [{"schedule": "0 9 * * *"}, {"timeZone": "Asia/Tokyo"}])
+def test_a_changed_schedule_starts_at_its_next_time(spec: Object) -> None:
+    w = world(schedule="0 18 * * *")
+    later(w, hours=10)
+    change(w, **spec)
+    w.settle()
+    later(w, hours=8)
+    assert names(w) == []
+    later(w, hours=15)
+    assert len(names(w)) == 1 and status(w)["lastScheduleTime"] == "2026-01-02T09:00:00Z"
+
+
+def test_a_time_that_passed_during_a_suspension_runs_afterwards() -> None:
+    w = world(suspend=True)
+    later(w, minutes=25)
+    change(w, suspend=False)
+    w.settle()
+    assert len(names(w)) == 1 and status(w)["lastScheduleTime"] == "2026-01-01T00:20:00Z"
+
+
+def test_a_cronjob_that_is_being_deleted_starts_nothing() -> None:
+    w = world()
+    w.end(w.of(CRON_JOBS)[0], CRON_JOBS, grace=30)
+    later(w, minutes=10)
+    assert names(w) == []
 
 
 @settings(max_examples=50, deadline=None)
