@@ -69,8 +69,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     numbers = count.seen()
     ending = _ending(count, plan, _restarted(views, count, plan, memory.restarts))
     if count.index_limit is None:
-        ended = [pod for pod in pods if pod.phase == "Succeeded" or count.failed(pod)]
-        memory.streak.update([pod for pod in ended if count.valid(pod)], count.ended_at)
+        memory.streak.update(pods, count.has_outcome, count.ended_at)
     change: Change = ""
     if ending is not None:
         _remove(count, plan, count.active, tracked=True)

@@ -50,6 +50,9 @@ def instant(text: str) -> int:
         ),
         # midnight does not exist where the clocks go forward at that time
         ("0 12 * * *", "America/Santiago", "2026-09-05T17:00:00Z", ["2026-09-06T15:00:00Z"]),
+        # Kubernetes' parser gets the next two wrong: it skips the day without a midnight, and runs at 3:40
+        ("30 2 * * sun", "Asia/Beirut", "2026-03-28T09:00:00Z", ["2026-03-28T23:30:00Z"]),
+        ("*/20 3 * * *", "Australia/Lord_Howe", "2026-04-04T00:50:00Z", ["2026-04-04T16:30:00Z"]),
     ],
 )
 def test_times(schedule: str, zone: str, after: str, times: list[str]) -> None:

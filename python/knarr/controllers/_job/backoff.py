@@ -51,14 +51,15 @@ class Streak:
     last: datetime = _NEVER
     seen: frozenset[str] | None = None
 
-    def update(self, ended: list[Pod], time_of: Callable[[Pod], datetime]) -> None:
-        """ended: the pods that have succeeded or count as failed. The first update also takes those that were counted
-        before this process started. It cannot take deleted ones, which the Job may have stopped itself."""
+    def update(self, pods: list[Pod], ended: Callable[[Pod], bool], time_of: Callable[[Pod], datetime]) -> None:
+        """ended: whether a pod has succeeded or counts as failed. The first update also takes the pods that were
+        counted before this process started, except for deleted ones, which the Job may have stopped itself."""
+        tracked = [pod for pod in pods if pod.tracked and ended(pod)]
         if self.seen is None:
-            new = [pod for pod in ended if pod.tracked or pod.deleted is None]
+            new = tracked + [pod for pod in pods if not pod.tracked and pod.deleted is None and ended(pod)]
         else:
-            new = [pod for pod in ended if pod.tracked and pod.uid not in self.seen]
-        self.seen = frozenset(pod.uid for pod in ended if pod.tracked)
+            new = [pod for pod in tracked if pod.uid not in self.seen]
+        self.seen = frozenset(pod.uid for pod in tracked)
         failures = [time_of(pod) for pod in new if pod.phase != "Succeeded"]
         if len(failures) < len(new):
             self.failures, self.last = 0, _NEVER

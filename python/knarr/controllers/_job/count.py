@@ -107,6 +107,9 @@ class Count:
         """Deleted pods may never reach the phase Failed."""
         return pod.phase == "Failed" or (not self.waits and pod.terminating)
 
+    def has_outcome(self, pod: Pod) -> bool:
+        return (pod.phase == "Succeeded" or self.failed(pod)) and self.valid(pod)
+
     def verdict(self, pod: Pod) -> policy.Verdict:
         known = self._verdicts.get(pod.uid)
         if known is None:
