@@ -81,6 +81,17 @@ async def test_a_plan_is_one_call_and_its_first_failure_is_answered() -> None:
     assert sent[1][0][1:5] == ("PATCH", "/api/v1/namespaces/n/pods/o/status", told, PATCH_TYPES["merge"])
 
 
+async def test_a_write_that_keeps_failing_does_not_postpone_the_plans_deadline() -> None:
+    """One pod that cannot be deleted must not keep the others on a lost node for the whole back-off."""
+    plan = Plan([Write("delete", PODS, "n", "o")], requeue_after=30)
+    runner = runner_of(Client([Forbidden(403, "Forbidden", "denied")]), lambda *_: plan)
+    runner.queue._failures["n/o"] = 20
+    await runner._handle("n/o")
+    due, _ = runner.queue._timers["n/o"]
+    runner.queue.close()
+    assert due <= asyncio.get_running_loop().time() + 30
+
+
 async def test_a_status_is_written_at_most_once_in_a_tenth_of_a_second_and_its_last_state_always() -> None:
     wanted, written = [0], [0]
 

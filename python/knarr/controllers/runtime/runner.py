@@ -40,6 +40,7 @@ _REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
 _LEASE_POLL: Final = 0.1  # seconds
 _TURN: Final = 0.005  # seconds after which a worker lets the other tasks run
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
+_REQUEUE_MIN: Final = 1.0  # seconds before the requeue_after of a plan that has failed takes effect
 _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
 
 
@@ -236,6 +237,8 @@ class Runner:
         if not isinstance(failure, Conflict):
             _log.warning("write failed", extra={"controller": self.controller.name, "key": key, "error": str(failure)})
         persistent = self.queue.retry(key) >= _PERSISTENT
+        if plan.requeue_after is not None:  # a deadline does not wait for the back-off, which grows to many minutes
+            self.queue.add_after(key, max(plan.requeue_after, _REQUEUE_MIN))
         if persistent and failure.code in _REJECTED and not any(write.on_failure for write in plan.writes):
             await self._report_failure(key, failure.message)
 
