@@ -6,6 +6,7 @@
     Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute when its zone may (_node/zones.py)
     Ready Unknown -> the same with node.kubernetes.io/unreachable
     pressures, network, unschedulable -> their NoSchedule taints
+    labels kubernetes.io/os and /arch -> copied to their beta names
 
 Heartbeats are compared with this process's clock only through when a change of them was seen, as
 kube-controller-manager does: which time a node's clock shows does not matter. A node that was heard is looked at again
@@ -16,7 +17,7 @@ last heartbeat came is then told by how far its own clock went on between two of
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
@@ -30,6 +31,7 @@ _PERIOD: Final = 5.0  # seconds between looks at a node in trouble (kube-control
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
 _STARTUP: Final = 60.0  # grace period in seconds for a node that has never reported
+_REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
 _UNREACHABLE: Final = "node.kubernetes.io/unreachable"
@@ -52,12 +54,17 @@ class Node(NamedTuple):
     uid: str
     revision: int
     created: Annotated[str | None, "metadata.creationTimestamp"]
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     taints: Annotated[list[dict[str, Any]] | None, "spec.taints"]
     unschedulable: Annotated[bool | None, "spec.unschedulable"]
     conditions: Annotated[list[dict[str, Any]] | None, "status.conditions"]
     region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
     zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+    beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
+    beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
+    os: Annotated[str | None, "metadata.labels['kubernetes.io/os']"]
+    arch: Annotated[str | None, "metadata.labels['kubernetes.io/arch']"]
+    beta_os: Annotated[str | None, "metadata.labels['beta.kubernetes.io/os']"]
+    beta_arch: Annotated[str | None, "metadata.labels['beta.kubernetes.io/arch']"]
 
 
 class ZoneMember(NamedTuple):
@@ -70,14 +77,17 @@ class ZoneMember(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     region: Annotated[str | None, "metadata.labels['topology.kubernetes.io/region']"]
     zone: Annotated[str | None, "metadata.labels['topology.kubernetes.io/zone']"]
+    beta_region: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/region']"]
+    beta_zone: Annotated[str | None, "metadata.labels['failure-domain.beta.kubernetes.io/zone']"]
     excluded: Annotated[str | None, "metadata.labels['node.kubernetes.io/exclude-disruption']"]
 
 
 class Heard(NamedTuple):
-    """What is remembered about a node. signs: renewTime, lastHeartbeatTime, and whether Ready was Unknown. at: when the
-    last sign arrived. looked: the time of the last check."""
+    """What is remembered about a node. signs: renewTime and lastHeartbeatTime. at: when the last sign arrived.
+    looked: the time of the last check."""
 
-    signs: tuple[str | None, str | None, bool]
+    uid: str
+    signs: tuple[str | None, str | None]
     at: datetime
     looked: datetime
 
@@ -95,9 +105,7 @@ class Pod(NamedTuple):
     name: str
     uid: str
     revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
-    phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
 
@@ -109,54 +117,53 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if node is None:
         seen.pop(key, None)
         return plan
-    conditions = list(node.conditions or [])
+    state = _state(node)
     left = _grace_left(views, node, seen, key, now)
-    silent = left < 0
-    plan.requeue_after = max(left + _MARGIN, _MARGIN)
-    if silent:
-        plan.requeue_after = _PERIOD
-        unknown = _unknown(conditions, now)
-        if unknown != conditions:
-            conditions = unknown
-            body = {"status": {"conditions": conditions}}
-            plan.writes.append(
-                Write("patch", NODES, "", node.name, body, "status", "strategic", uid=node.uid, missing_ok=True)
-            )
-            regarding = reference(NODES, "", node.name, node.uid)
-            plan.events.append(Event(regarding, "NodeNotReady", f"Node {node.name} status is now: NodeNotReady"))
-    ready = condition(conditions, "Ready")
-    well = ready is not None and ready.get("status") == "True"
-    wait = 0.0 if well or ready is None else _wait(views, node, now)
-    taints = _taints(node, conditions, now, leave=wait == 0)
-    if taints is not None:
-        plan.writes.append(
-            Write(
-                "patch",
-                NODES,
-                "",
-                node.name,
-                {"spec": {"taints": taints}},
-                uid=node.uid,
-                revision=0 if silent and plan.writes else node.revision,
-                group=1,
-                missing_ok=True,
-            )
-        )
-    if well or ready is None:  # a new node has its grace period to report
+    plan.requeue_after = _PERIOD if left < 0 else left + _MARGIN
+    if left < 0 and state != "Unknown":
+        # The rest follows when the view has this write: the node may have reported meanwhile.
+        plan.writes.append(_mark_unknown(node, now))
         return plan
-    plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN)
-    _unready(views, plan, node, now)
+    unwell = state in ("False", "Unknown")  # a new node has its grace period to report
+    wait = _wait(views, node, now) if unwell else 0.0
+    patch: Object = {}
+    if (taints := _taints(node, now, leave=wait == 0)) is not None:
+        patch["spec"] = {"taints": taints}
+    if labels := _beta_labels(node):
+        patch["metadata"] = {"labels": labels}
+    if patch:
+        plan.writes.append(
+            Write("patch", NODES, "", node.name, patch, uid=node.uid, revision=node.revision, missing_ok=True)
+        )
+    if unwell:
+        plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN if wait else _PERIOD)
+    if state == "Unknown":  # a node that still reports knows best whether its pods are ready
+        plan.writes += _unready(views, node, now)
     return plan
 
 
+def _mark_unknown(node: Node, now: datetime) -> Write:
+    event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
+    where = (NODES, "", node.name, {"status": {"conditions": _unknown(node, now)}}, "status", "strategic")
+    on_success = event if _state(node) == "True" else None
+    return Write("patch", *where, uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success)
+
+
+def _beta_labels(node: Node) -> dict[str, str]:
+    """The beta labels that are missing or differ from their stable ones."""
+    pairs = (("os", node.os, node.beta_os), ("arch", node.arch, node.beta_arch))
+    return {
+        f"beta.kubernetes.io/{name}": stable for name, stable, beta in pairs if stable is not None and stable != beta
+    }
+
+
 def _wait(views: Views, node: Node, now: datetime) -> float:
-    """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are. The node's state
-    is written first, so that it counts in its zone."""
-    if _is_ready(node):
-        return _MARGIN
+    """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are."""
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
-        states = ((_zone(one), one.ready == "True") for one in views[ZoneMember].all() if one.excluded is None)
+        states = (
+            (_zone(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
+        )
         zones.look(states, rates(views.settings), now)
     if zones.stopped:
         return float("inf")
@@ -165,30 +172,30 @@ def _wait(views: Views, node: Node, now: datetime) -> float:
 
 
 def _zone(node: Node | ZoneMember) -> str:
-    return f"{node.region or ''}/{node.zone or ''}"
+    region = node.region if node.beta_region is None else node.beta_region
+    zone = node.zone if node.beta_zone is None else node.beta_zone
+    return f"{region or ''}/{zone or ''}"
 
 
-def _is_ready(node: Node) -> bool:
-    return (condition(node.conditions, "Ready") or {}).get("status") == "True"
+def _state(node: Node) -> str | None:
+    """The status of the condition Ready."""
+    return (condition(node.conditions, "Ready") or {}).get("status")
 
 
 def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now: datetime) -> float:
     """Seconds that the node may stay silent; negative if it has been silent for too long. Its first appearance counts
-    as a sign."""
+    as a sign, unless it has neither a status nor a Lease."""
     lease = views[Lease].get("kube-node-lease", node.name)
     ready = condition(node.conditions, "Ready") or {}
-    signs = (lease.renewed if lease else None, ready.get("lastHeartbeatTime"), ready.get("status") == "Unknown")
-    before = seen.get(key)
+    before = seen[key] if key in seen and seen[key].uid == node.uid else None
+    renewed = lease.renewed if lease else before.signs[0] if before else None  # losing the Lease is no sign of life
+    signs = (renewed, ready.get("lastHeartbeatTime"))
     if before is None:
-        # For a node that was considered silent before a restart, the first check is not a sign of life.
-        at = now - timedelta(seconds=_GRACE + _STARTUP) if signs[2] else now
+        at = now if ready or lease else parse_time(node.created) or now
     else:
-        at = before.at if before.signs[:2] == signs[:2] else _came(before, signs[0], now)
-    seen[key] = Heard(signs, at, now)
-    if ready:
-        grace = float(views.settings.get("node_grace_seconds", _GRACE))
-    else:
-        at, grace = parse_time(node.created) or at, _STARTUP
+        at = before.at if before.signs == signs else _came(before, renewed, now)
+    seen[key] = Heard(node.uid, signs, at, now)
+    grace = float(views.settings.get("node_grace_seconds", _GRACE)) if ready else _STARTUP
     return grace - (now - at).total_seconds()
 
 
@@ -201,10 +208,10 @@ def _came(before: Heard, renewed: str | None, now: datetime) -> datetime:
     return min(now, max(before.looked, before.at + (times[1] - times[0])))
 
 
-def _unknown(conditions: list[Object], now: datetime) -> list[Object]:
+def _unknown(node: Node, now: datetime) -> list[Object]:
     """The kubelet's conditions, set to Unknown. Conditions that already are stay unchanged."""
     time = format_time(now)
-    after = list(conditions)
+    after = list(node.conditions or ())
     for kind in _KUBELET_CONDITIONS:
         current = condition(after, kind)
         if current is None:
@@ -214,7 +221,7 @@ def _unknown(conditions: list[Object], now: datetime) -> list[Object]:
                     "status": "Unknown",
                     "reason": "NodeStatusNeverUpdated",
                     "message": "Kubelet never posted node status.",
-                    "lastHeartbeatTime": time,
+                    "lastHeartbeatTime": node.created,
                     "lastTransitionTime": time,
                 }
             )
@@ -228,7 +235,7 @@ def _unknown(conditions: list[Object], now: datetime) -> list[Object]:
     return after
 
 
-def _taints(node: Node, conditions: list[Object], now: datetime, *, leave: bool) -> list[Object] | None:
+def _taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
     """The correct taints of the node; None if it already has them. Only this controller's own change. leave: if the
     node is not ready, its pods must leave."""
     wanted: dict[tuple[str, str], Object] = {}
@@ -236,13 +243,12 @@ def _taints(node: Node, conditions: list[Object], now: datetime, *, leave: bool)
     def want(key: str, effect: str) -> None:
         wanted[(key, effect)] = {"key": key, "effect": effect}
 
-    ready = condition(conditions, "Ready")
-    state = ready.get("status") if ready else None
+    state = _state(node)
     if state in ("False", "Unknown"):
         for effect in ("NoSchedule", "NoExecute") if leave else ("NoSchedule",):
             want(_NOT_READY if state == "False" else _UNREACHABLE, effect)
     for kind, key in _BY_CONDITION.items():
-        found = condition(conditions, kind)
+        found = condition(node.conditions, kind)
         if found is not None and found.get("status") == "True":
             want(key, "NoSchedule")
     if node.unschedulable:
@@ -259,28 +265,29 @@ def _taints(node: Node, conditions: list[Object], now: datetime, *, leave: bool)
     return None if after == before else after
 
 
-def _unready(views: Views, plan: Plan, node: Node, now: datetime) -> None:
+def _unready(views: Views, node: Node, now: datetime) -> list[Write]:
     """Mark the node's pods as not ready, so that Services exclude them."""
+    unready = {
+        "type": "Ready",
+        "status": "False",
+        "reason": _REASON,
+        "message": "",
+        "lastTransitionTime": format_time(now),
+    }
+    writes = []
     for pod in views[Pod].with_field("spec.nodeName", node.name):
-        if pod.ready != "True":
-            continue
-        unready = {
-            "type": "Ready",
-            "status": "False",
-            "reason": "NodeNotReady",
-            "message": "",
-            "lastTransitionTime": format_time(now),
-        }
-        body = {"status": {"conditions": [unready]}}
-        where = (PODS, pod.namespace, pod.name, body, "status")
-        plan.writes.append(Write("patch", *where, patch_type="strategic", uid=pod.uid, group=1, missing_ok=True))
+        if pod.ready not in (None, "False"):
+            event = Event(reference(PODS, pod.namespace, pod.name, pod.uid), _REASON, "Node is not ready", "Warning")
+            where = (PODS, pod.namespace, pod.name, {"status": {"conditions": [unready]}}, "status", "strategic")
+            writes.append(Write("patch", *where, uid=pod.uid, missing_ok=True, on_success=event))
+    return writes
 
 
 CONTROLLER = Controller(
     name="node-lifecycle",
     account="node-controller",
     watches=(
-        Watch(NODES, Node, (Itself(fields=("spec.taints", "spec.unschedulable", "status.conditions")),)),
+        Watch(NODES, Node, (Itself(),)),
         Watch(NODES, ZoneMember),
         Watch(LEASES, Lease),
         Watch(PODS, Pod, indexes=("spec.nodeName",)),

@@ -12,8 +12,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
+from knarr.controllers._disruption.target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import NODES, PODS, format_time
+from knarr.controllers.runtime.objects import NODES, PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 
@@ -21,6 +22,7 @@ _PERIOD: Final = 20.0  # seconds between checks of all pods
 _QUARANTINE: Final = 40.0  # how many seconds a node must be gone
 _FINISHED_MAX: Final = 12_500
 _OUT_OF_SERVICE: Final = "node.kubernetes.io/out-of-service"
+_NODE_GONE: Final = "PodGC: node no longer exists"
 _KEY: Final = "/all"
 _NODE, _DELETED, _PHASE = "spec.nodeName", "metadata.deletionTimestamp", "status.phase"
 _ENDED: Final = ("Succeeded", "Failed")
@@ -44,11 +46,13 @@ class Pod(NamedTuple):
     name: str
     uid: str
     revision: int
+    generation: Annotated[int | None, "metadata.generation"]
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     node: Annotated[str | None, "spec.nodeName"]
     phase: Annotated[str | None, "status.phase"]
     reason: Annotated[str | None, "status.reason"]
+    disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -62,7 +66,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     gone = {name for name in pods.field_values(_NODE) if name and nodes.get("", name) is None}
     for name in _deleted_nodes(views, plan, sorted(gone), now):
         for pod in pods.with_field(_NODE, name):
-            plan.writes += _end(pod, _gone(now))
+            plan.writes += _end(pod, disruption_target(pod, "True", "DeletionByPodGC", _NODE_GONE, now))
     for pod in (pod for time in sorted(pods.field_values(_DELETED)) for pod in pods.with_field(_DELETED, time)):
         node = nodes.get("", pod.node or "")
         if not pod.node or (node is not None and node.out_of_service):
@@ -71,7 +75,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if 0 < limit < sum(phases.get(phase, 0) for phase in _ENDED):
         ended = (pod for phase in _ENDED for pod in pods.with_field(_PHASE, phase))
         finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
-        finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.namespace, pod.name))
+        finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace))
         plan.writes += [_delete(pod) for pod in finished[:-limit]]
     return plan
 
@@ -86,22 +90,12 @@ def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) ->
     return [name for name, response in zip(due, responses, strict=True) if isinstance(response, NotFound)]
 
 
-def _gone(now: datetime) -> Object:
-    return {
-        "type": "DisruptionTarget",
-        "status": "True",
-        "reason": "DeletionByPodGC",
-        "message": "PodGC: node no longer exists",
-        "lastTransitionTime": format_time(now),
-    }
-
-
 def _end(pod: Pod, reason: Object | None) -> list[Write]:
     """First set it to Failed, so that its owner counts it correctly, then delete it without a grace period, because no
     kubelet would end it."""
     writes = []
     if pod.phase not in _ENDED:
-        status: Object = {"phase": "Failed"}
+        status: Object = {"phase": "Failed", "observedGeneration": pod.generation}
         if reason is not None:
             status["conditions"] = [reason]
         writes.append(

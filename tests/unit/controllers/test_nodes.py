@@ -7,9 +7,9 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
-from knarr.controllers import node_lifecycle, taint_eviction
+from knarr.controllers import node_lifecycle, pod_garbage_collector, taint_eviction
 from knarr.controllers._node.zones import Rates, Zones
-from knarr.controllers.runtime.objects import NODES, PODS, format_time
+from knarr.controllers.runtime.objects import LEASES, NODES, PODS, condition, format_time
 from knarr.controllers.runtime.plan import Write
 from support import START, Refused, World
 
@@ -280,3 +280,127 @@ def test_an_administrators_noexecute_taint_stays(key: str) -> None:
     nodes.world.put(NODES, nodes.world.of(NODES)[0] | {"spec": {"taints": taints}})
     nodes.go(5)
     assert nodes.world.of(NODES)[0]["spec"]["taints"] == taints[:1]
+
+
+def state_of(nodes: Nodes, name: str) -> str | None:
+    ready = condition(nodes.world.objects[NODES, "", name].get("status", {}).get("conditions"), "Ready")
+    return ready and ready["status"]
+
+
+def renew(nodes: Nodes, name: str) -> None:
+    spec = {"renewTime": format_time(nodes.world.now)}
+    nodes.world.put(LEASES, {"metadata": {"name": name, "namespace": "kube-node-lease"}, "spec": spec})
+
+
+def label(nodes: Nodes, name: str, labels: dict[str, str]) -> None:
+    node = nodes.world.objects[NODES, "", name]
+    nodes.world.put(NODES, node | {"metadata": node["metadata"] | {"labels": node["metadata"]["labels"] | labels}})
+
+
+def test_pods_stay_ready_while_their_node_itself_reports_that_it_is_not() -> None:
+    """Containers go on serving while the runtime restarts. They are marked when the node falls silent."""
+    nodes = Nodes({"a": "z", "b": "z"})
+    put_pod(nodes, "p", "a", {"operator": "Exists"})
+    nodes.dead = {"a"}
+    report(nodes, "a", "False")
+    for seconds, ready in ((40, "True"), (20, "False")):
+        nodes.go(seconds)
+        assert nodes.leaving() == ["a"]
+        assert nodes.world.of(PODS)[0]["status"]["conditions"][0]["status"] == ready
+    assert nodes.world.events == [("NodeNotReady", "Node is not ready")]
+
+
+def test_a_ready_node_that_falls_silent_and_its_pods_get_one_event_each() -> None:
+    nodes = Nodes({"a": "z", "b": "z"})
+    put_pod(nodes, "p", "a", FOR_A_WHILE)
+    nodes.dead = {"a"}
+    nodes.go(100)
+    assert [message for _, message in nodes.world.events] == ["Node a status is now: NodeNotReady", "Node is not ready"]
+
+
+def test_a_stale_view_of_a_node_overwrites_neither_its_report_nor_its_taints() -> None:
+    nodes = Nodes({"a": "z", "b": "z"})
+    nodes.go(5)
+    nodes.world.stalled.add(NODES)
+    nodes.world.now += timedelta(seconds=60)
+    nodes.beat()
+    node = nodes.world.put(
+        NODES, nodes.world.of(NODES)[0] | {"spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]}}
+    )
+    assert nodes.world.step("node-lifecycle", "/a").writes
+    assert nodes.world.of(NODES)[0] == node and nodes.world.events == []
+
+
+def test_a_node_without_a_status_lives_as_long_as_it_renews_its_lease() -> None:
+    nodes = Nodes({"a": "z"})
+    nodes.zones["new"], nodes.dead = "z", {"new"}
+    created = nodes.world.put(NODES, {"metadata": {"name": "new"}, "spec": {}})["metadata"]["creationTimestamp"]
+    for _ in range(4):
+        renew(nodes, "new")
+        nodes.go(30)
+    assert state_of(nodes, "new") is None
+    nodes.world.remove(LEASES, "kube-node-lease", "new")
+    nodes.go(40)
+    conditions = nodes.world.objects[NODES, "", "new"]["status"]["conditions"]
+    assert {(one["status"], one["reason"], one["lastHeartbeatTime"]) for one in conditions} == {
+        ("Unknown", "NodeStatusNeverUpdated", created)
+    }
+
+
+def test_a_new_node_of_a_former_name_has_its_own_grace_period() -> None:
+    nodes = Nodes({"a": "z"})
+    nodes.zones["new"], nodes.dead = "z", {"new"}
+    for uid in ("first", "second"):
+        nodes.world.put(NODES, {"metadata": {"name": "new", "uid": uid}, "spec": {}})
+        nodes.go(50)
+        assert state_of(nodes, "new") is None
+
+
+@pytest.mark.parametrize("others", [{}, {"b": "other"}, {"b": "z"}])
+def test_a_node_that_is_excluded_from_its_zones_health_still_loses_its_pods(others: dict[str, str]) -> None:
+    nodes = Nodes({"a": "z"} | others)
+    label(nodes, "a", {"node.kubernetes.io/exclude-disruption": ""})
+    nodes.dead = {"a"}
+    nodes.go(60)
+    assert nodes.leaving() == ["a"]
+
+
+@pytest.mark.parametrize("name", ["zone", "region"])
+def test_the_beta_labels_name_a_zone_too(name: str) -> None:
+    """As one zone, these nodes would be mostly silent and keep their pods."""
+    nodes = Nodes(dict.fromkeys("abcd", "z"))
+    label(nodes, "d", {f"failure-domain.beta.kubernetes.io/{name}": "other"})
+    nodes.dead = set("abc")
+    nodes.go(90)
+    assert nodes.leaving() == list("abc")
+
+
+@pytest.mark.parametrize("name", ["os", "arch"])
+@pytest.mark.parametrize(("stable", "beta", "after"), [("x", None, "x"), ("x", "y", "x"), (None, "y", "y")])
+def test_a_beta_label_follows_its_stable_one(name: str, stable: str | None, beta: str | None, after: str) -> None:
+    nodes = Nodes({"a": "z"})
+    nodes.world.settle()
+    labels = {f"kubernetes.io/{name}": stable, f"beta.kubernetes.io/{name}": beta}
+    label(nodes, "a", {key: value for key, value in labels.items() if value})
+    nodes.world.settle()
+    assert nodes.world.of(NODES)[0]["metadata"]["labels"][f"beta.kubernetes.io/{name}"] == after
+
+
+def test_the_pod_of_a_deleted_node_fails_with_the_reason_and_its_generation() -> None:
+    w = World(pod_garbage_collector.CONTROLLER)
+    w.put(PODS, {"metadata": {"name": "p", "namespace": "a", "finalizers": ["f"]}, "spec": {"nodeName": "gone"}})
+    for _ in range(2):
+        w.now += timedelta(seconds=40)
+        w.step("pod-garbage-collector", "/all")
+    status = w.of(PODS)[0]["status"]
+    (target,) = status["conditions"]
+    assert (status["phase"], status["observedGeneration"]) == ("Failed", 1)
+    assert (target["status"], target["reason"], target["observedGeneration"]) == ("True", "DeletionByPodGC", 1)
+
+
+def test_a_lost_node_is_checked_only_every_five_seconds() -> None:
+    nodes = Nodes({"a": "z", "b": "z"})
+    nodes.dead = {"a"}
+    nodes.go(70)
+    assert nodes.leaving() == ["a"]
+    assert nodes.world.plan("node-lifecycle", "/a").requeue_after == 5

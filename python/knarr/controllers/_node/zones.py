@@ -57,13 +57,15 @@ class Zones:
         seconds = max(_FRESH, self.nodes / _NODES_PER_SECOND)
         return self.looked is not None and abs((now - self.looked).total_seconds()) < seconds
 
-    def look(self, nodes: Iterable[tuple[str, bool]], given: Rates, now: datetime) -> None:
-        """nodes: the zone of each, and whether it is ready."""
+    def look(self, nodes: Iterable[tuple[str, bool | None]], given: Rates, now: datetime) -> None:
+        """nodes: the zone of each, and whether it is ready; None for a node that does not count."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
-            counts.setdefault(zone, [0, 0])[ready] += 1
+            count = counts.setdefault(zone, [0, 0])
+            if ready is not None:
+                count[ready] += 1
         self.looked, self.nodes = now, sum(map(sum, counts.values()))
-        self.stopped = bool(counts) and sum(ready for _, ready in counts.values()) == 0
+        self.stopped = self.nodes > 0 and sum(ready for _, ready in counts.values()) == 0
         self.zones = {name: self.zones.get(name, Zone(given.node_eviction_rate)) for name in counts}
         for name, (unwell, well) in counts.items():
             self.zones[name].rate = _rate(unwell, well, given)
