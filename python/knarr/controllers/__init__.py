@@ -49,6 +49,7 @@ NAMES = (
     "service_lb",
     "serviceaccount",
     "serviceaccount_token",
+    "stale_disruption",
     "statefulset",
     "taint_eviction",
     "ttl_after_finished",
