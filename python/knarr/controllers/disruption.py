@@ -56,6 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     found = views[Budget].get(*split(key))
     if found is None:
+        views.memory.pop(key, None)
         return plan
     pods = views[Pod].selected(found.selector, found.namespace)
     before = found.status or {}
@@ -73,7 +74,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         generation = int(before.get("observedGeneration") or 0)
     else:
         expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
-        promised = _promised(plan, found, pods, now)
+        granted = (before.get("disruptedPods") or {}) | _recalled(views.memory.get(key, {}), before, pods, now)
+        promised = _promised(plan, found, granted, pods, now)
+        _remember(views, key, {name: time for name, time in granted.items() if name not in promised}, now)
         healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
         if not pods:
             events.append(("NoPods", "No matching pods found", False))
@@ -98,6 +101,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     regarding = reference(BUDGETS, found.namespace, found.name, found.uid)
     for reason, message, warning in events:
         plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
+    if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
+        plan.events += _overlaps(views, found, pods)
     # Check the revision, so that an eviction that was allowed meanwhile is not forgotten.
     plan.writes.append(
         Write(
@@ -115,11 +120,37 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _promised(plan: Plan, found: Budget, pods: list[Pod], now: datetime) -> dict[str, str]:
+def _remember(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
+    """Keep the evictions that leave `disruptedPods`. A view that lacks their pod may be behind, and may yet show it as
+    ready. A restart loses nothing, because new views begin with the current state."""
+    recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _recent(time, now)}
+    if recent:
+        views.memory[key] = recent
+
+
+def _recalled(dropped: dict[str, str], status: Object, pods: list[Pod], now: datetime) -> dict[str, str]:
+    """The remembered evictions whose pods have reached the view only now. A pod from the second of the eviction is
+    taken for the replacement."""
+    listed = status.get("disruptedPods") or {}
+    return {
+        pod.name: time
+        for pod in pods
+        if (time := dropped.get(pod.name))
+        and pod.name not in listed
+        and (pod.created or "") < time
+        and _recent(time, now)
+    }
+
+
+def _recent(time: str, now: datetime) -> bool:
+    since = parse_time(time)
+    return since is not None and (now - since).total_seconds() < _DELETION_MAX
+
+
+def _promised(plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod], now: datetime) -> dict[str, str]:
     """Pods that may be evicted and are not deleted yet, with the time of the permission. Requeues for when one
     expires."""
     promised: dict[str, str] = {}
-    given = (found.status or {}).get("disruptedPods") or {}
     for pod in pods:
         since, created = parse_time(given.get(pod.name)), parse_time(pod.created)
         if since is None or pod.deleted is not None:
@@ -159,6 +190,23 @@ def _expected(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.Tota
 def _part(value: int | str, total: int) -> int:
     """A number, or a percentage of pods rounded up."""
     return math.ceil(int(value.removesuffix("%")) * total / 100) if isinstance(value, str) else value
+
+
+def _overlaps(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
+    """A warning for one pod that another budget selects too, because such a pod cannot be evicted. This reads every
+    budget of the namespace, so it is done only when the spec or the number of pods has changed."""
+    ours = {pod.uid for pod in pods}
+    others = (other for other in views[Budget].in_namespace(found.namespace) if ours and other.uid != found.uid)
+    for other in others:
+        for pod in views[Pod].selected(other.selector, found.namespace):
+            if pod.uid in ours:
+                message = (
+                    f'Pod "{pod.namespace}"/"{pod.name}" matches multiple PodDisruptionBudgets.  '
+                    f'Chose "{found.name}" arbitrarily.'
+                )
+                regarding = reference(PODS, pod.namespace, pod.name, pod.uid)
+                return [Event(regarding, "MultiplePodDisruptionBudgets", message, "Warning")]
+    return []
 
 
 def _shown(selector: Object) -> str:

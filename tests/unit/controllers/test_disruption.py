@@ -247,6 +247,43 @@ def test_a_pod_of_the_second_of_its_eviction_is_not_healthy_until_it_has_stayed(
     assert counts(w) == (1, 0, 1, 1) and "NotDeleted" not in [event[0] for event in w.events]
 
 
+def test_an_evicted_pod_that_reaches_the_view_late_is_not_healthy() -> None:
+    w = World(disruption.CONTROLLER)
+    put_pod(w, "a")
+    put_budget(w, minAvailable=1)
+    w.settle()
+    created = format_time(w.now)
+    w.now += timedelta(seconds=5)
+    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"late": format_time(w.now)}}})
+    w.settle()
+    assert status(w)["disruptedPods"] == {}
+    put_pod(w, "late", creationTimestamp=created)
+    w.settle()
+    assert counts(w) == (2, 1, 1, 0) and status(w)["disruptedPods"].keys() == {"late"}
+
+
+@pytest.mark.parametrize(("app", "warned"), [("web", True), ("db", False)])
+def test_a_pod_with_two_budgets_gets_a_warning(app: str, warned: bool) -> None:
+    w = World(disruption.CONTROLLER)
+    put_budget(w, minAvailable=1)
+    spec = {"selector": {"matchLabels": {"app": app}}, "minAvailable": 1}
+    w.put(BUDGETS, {"metadata": {"name": "other", "namespace": "n"}, "spec": spec})
+    w.settle()
+    put_pod(w, "a")
+    w.settle()
+    message = 'Pod "n"/"a" matches multiple PodDisruptionBudgets.  Chose "b" arbitrarily.'
+    assert (("MultiplePodDisruptionBudgets", message) in w.events) == warned
+
+
+def test_conditions_of_others_are_kept() -> None:
+    w = World(disruption.CONTROLLER)
+    put_budget(w, minAvailable=1)
+    theirs = {"type": "Approved", "status": "True"}
+    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": {"conditions": [theirs]}})
+    w.settle()
+    assert [one["type"] for one in status(w)["conditions"]] == ["Approved", "DisruptionAllowed"]
+
+
 def test_an_eviction_at_the_same_time_is_not_forgotten() -> None:
     """The write contains the revision that the decision was based on."""
     w = World(disruption.CONTROLLER)
