@@ -9,6 +9,7 @@ Kubernetes, too, an adapter turns a ReplicationController into a ReplicaSet
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import dataclass
 from datetime import datetime
@@ -73,6 +74,7 @@ class Pod(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
+    init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
 
 
 class Alike(NamedTuple):
@@ -149,22 +151,25 @@ class Replicas:
         if found is None:
             return plan
         selector = self.selector(found)
-        pods = views[Pod]
-        adopted: list[Pod] = []
-        if found.deleted is None:
-            owner = controller_reference(self.resource, found.name, found.uid)
-            for pod in beside(found, pods.strays(found.uid, selector)):
-                plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
-            adopted = adoptable(views, self.resource, found, filter(_active, pods.orphans(selector, found.namespace)))
-            for pod in adopted:
-                plan.writes.append(adopt(PODS, pod.namespace, pod.name, pod.uid, owner))
-        work = _Work(self.resource, views, plan, found, selector, adopted, now)
+        if found.deleted is None and (claims := self._claims(views, found, selector)):
+            return Plan(claims)  # the counts depend on them, and their changes wake the key again
+        work = _Work(self.resource, views, plan, found, selector, now)
         active = [alike for alike in views.counts(Alike).of(found.uid, selector) if _active(alike)]
-        active += [Alike(1, pod.labels, pod.deleted, pod.phase, pod.ready) for pod in adopted]
         if found.deleted is None:
             _manage(work, sum(alike.number for alike in active))
         _status(work, active)
         return plan
+
+    def _claims(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
+        """Writes that release and adopt active pods."""
+        pods = views[Pod]
+        strays = beside(found, filter(_active, pods.strays(found.uid, selector)))
+        orphans = adoptable(views, self.resource, found, filter(_active, pods.orphans(selector, found.namespace)))
+        owner = controller_reference(self.resource, found.name, found.uid)
+        return [
+            *(release(PODS, pod.namespace, pod.name, pod.uid, found.uid) for pod in strays),
+            *(adopt(PODS, pod.namespace, pod.name, pod.uid, owner) for pod in orphans),
+        ]
 
     def selector(self, found: Owner) -> dict[str, Any] | None:
         """As a LabelSelector. An empty map selects nothing."""
@@ -175,14 +180,13 @@ class Replicas:
 
 @dataclass(frozen=True, slots=True)
 class _Work:
-    """The state of one reconcile. adopted: pods that the plan makes the owner's."""
+    """The state of one reconcile."""
 
     resource: Resource
     views: Views
     plan: Plan
     found: Owner
     selector: dict[str, Any] | None
-    adopted: list[Pod]
     now: datetime
 
 
@@ -196,16 +200,13 @@ def _manage(work: _Work, active: int) -> None:
     wanted = 1 if found.replicas is None else found.replicas
     missing = wanted - active
     regarding = reference(work.resource, found.namespace, found.name, found.uid)
-    first = 1 if plan.writes else 0
     if missing > 0:
         made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
         failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
         body = pod_of(found.template, controller_reference(work.resource, found.name, found.uid))
         for group in slow_start(min(missing, _BURST)):
             plan.writes.append(
-                Write(
-                    "create", PODS, found.namespace, body=body, group=first + group, on_success=made, on_failure=failed
-                )
+                Write("create", PODS, found.namespace, body=body, group=group, on_success=made, on_failure=failed)
             )
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
@@ -213,8 +214,8 @@ def _manage(work: _Work, active: int) -> None:
         # The counts include pods of other namespaces that name this owner, until the garbage collector removes them.
         own = beside(found, owned)
         surplus = max(-missing - (len(owned) - len(own)), 0)
-        chosen = rank([*own, *work.adopted], _related(work.views, found))[: min(surplus, _BURST)]
-        for pod in chosen:
+        ranked = rank(own, _related(work.views, found), work.now, found.min_ready or 0)
+        for pod in ranked[: min(surplus, _BURST)]:
             done = Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}")
             failed = Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning")
             plan.writes.append(
@@ -224,7 +225,6 @@ def _manage(work: _Work, active: int) -> None:
                     pod.namespace,
                     pod.name,
                     uid=pod.uid,
-                    group=first,
                     missing_ok=True,
                     on_success=done,
                     on_failure=failed,
@@ -245,15 +245,15 @@ def _related(views: Views, found: Owner) -> Counter[str]:
             siblings = [row for row in views[Owner].controlled_by(owner["uid"]) if row.uid != found.uid]
             members.extend(siblings)
     for member in members:
-        for pod in views[Pod].controlled_by(member.uid):
+        for pod in beside(found, views[Pod].controlled_by(member.uid)):
             if pod.node and _active(pod):
                 count[pod.node] += 1
     return count
 
 
-def rank(pods: list[Pod], related: Counter[str]) -> list[Pod]:
-    """The least valuable pods first. Source: `controller_utils.go`, ActivePodsWithRanks.Less. Kubernetes compares ages
-    on a logarithmic scale, only to spread the load; here they are compared exactly."""
+def rank(pods: list[Pod], related: Counter[str], now: datetime | None = None, min_ready: int = 0) -> list[Pod]:
+    """The least valuable pods first. Without `now`, ages are compared exactly and every ready pod is available. Source:
+    `controller_utils.go`, ActivePodsWithRanks.Less."""
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
 
     def order(pod: Pod) -> tuple[Any, ...]:
@@ -263,20 +263,27 @@ def rank(pods: list[Pod], related: Counter[str]) -> list[Pod]:
             phases.get(pod.phase or "Pending", 0),
             ready,
             _cost(pod.cost),
+            now is None or available_in(pod.ready, pod.ready_since, min_ready, now) == 0,
             -related[pod.node or ""],
-            _reverse(pod.ready_since) if ready else "",
+            _age(pod.ready_since, now) if ready else 0,
             -(pod.restarts or 0),
-            _reverse(pod.created),
-            pod.name,
+            -(pod.init_restarts or 0),
+            _age(pod.created, now),
+            pod.uid,
         )
 
     return sorted(pods, key=order)
 
 
-def _reverse(time: str | None) -> float:
-    """Newer first; unknown before all others."""
+def _age(time: str | None, now: datetime | None) -> float:
+    """Grows with the age; unknown is the youngest. Ages with the same power of two of nanoseconds are equal, so that
+    scaling down does not always take the pods that were replaced last, which often share a zone."""
     parsed = parse_time(time)
-    return -parsed.timestamp() if parsed else float("-inf")
+    if parsed is None:
+        return -math.inf
+    if now is None:
+        return -parsed.timestamp()
+    return max(0, int((now - parsed).total_seconds() * 1e9)).bit_length()
 
 
 def _cost(text: str | None) -> int:
@@ -292,7 +299,6 @@ def _available(work: _Work, ready: int) -> int:
     if not min_ready:
         return ready
     groups = [group for group in work.views.counts(ReadySince).of(work.found.uid, work.selector) if _active(group)]
-    groups += [ReadySince(1, pod.deleted, pod.phase, pod.ready, pod.ready_since) for pod in work.adopted]
     waits = [(available_in(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups]
     later = [wait for wait, _ in waits if wait]
     if later:

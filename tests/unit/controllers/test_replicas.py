@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from dataclasses import dataclass
+from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any
 
@@ -20,7 +21,7 @@ from knarr.controllers import _replicas, replicaset, replicationcontroller
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.objects import PODS, REPLICA_SETS, REPLICATION_CONTROLLERS
 from knarr.controllers.runtime.plan import slow_start
-from support import World, make_ready, settle
+from support import START, World, make_ready, settle
 
 LABELS = {"app": "web"}
 
@@ -224,3 +225,69 @@ def test_pods_are_adopted_and_released_by_the_selector(case: Case) -> None:
     w.settle()
     owned = {p["metadata"]["name"]: p["metadata"].get("ownerReferences") for p in w.of(PODS)}
     assert owned["p"] == [] and len(owned) == 2
+
+
+def test_a_pod_that_has_ended_is_not_released(case: Case) -> None:
+    """It stays a dependent, so that it is deleted with its owner."""
+    w = World(case.controller)
+    w.put(case.resource, case.body(1))
+    settle(w)
+    (first,) = w.of(PODS)
+    w.put(PODS, first | {"metadata": first["metadata"] | {"labels": {}}, "status": {"phase": "Failed"}})
+    w.settle()
+    assert [len(p["metadata"]["ownerReferences"]) for p in w.of(PODS)] == [1, 1]
+
+
+def test_a_refused_adoption_is_no_failure_to_create(case: Case) -> None:
+    w = World(case.controller)
+    w.put(case.resource, case.body(2))
+    w.put(PODS, {"metadata": {"name": "p", "namespace": "n", "labels": LABELS}, "spec": {}})
+    w.step(case.controller.name, "n/r", lambda: True)
+    assert len(w.of(PODS)) == 1 and "status" not in w.of(case.resource)[0]
+    w.settle()
+    assert len(w.of(PODS)) == 2
+
+
+def test_a_refused_deletion_is_said_in_the_status(case: Case) -> None:
+    w = World(case.controller)
+    w.put(case.resource, case.body(1))
+    settle(w)
+    w.put(case.resource, w.of(case.resource)[0] | {"spec": case.body(0)["spec"]})
+    w.step(case.controller.name, "n/r", lambda: True)
+    assert [c["reason"] for c in w.of(case.resource)[0]["status"]["conditions"]] == ["FailedDelete"]
+
+
+def test_one_reconcile_creates_at_most_500_pods(case: Case) -> None:
+    w = World(case.controller)
+    w.put(case.resource, case.body(501))
+    assert Counter(write.verb for write in w.plan(case.controller.name, "n/r").writes)["create"] == 500
+
+
+def test_a_pod_is_available_after_min_ready_seconds(case: Case) -> None:
+    w = World(case.controller)
+    w.put(case.resource, case.body(1, minReadySeconds=10))
+    settle(w)
+    assert w.of(case.resource)[0]["status"]["availableReplicas"] == 0
+    wait = w.plan(case.controller.name, "n/r").requeue_after
+    assert wait == pytest.approx(10, abs=0.1)
+    w.now += timedelta(seconds=wait)
+    w.step(case.controller.name, "n/r")
+    assert w.of(case.resource)[0]["status"]["availableReplicas"] == 1
+
+
+def test_restarts_of_sidecars_count_after_those_of_the_containers() -> None:
+    pods = [pod("a"), pod("b", init_restarts=5), pod("c", restarts=1)]
+    assert [p.name for p in _replicas.rank(pods, Counter())] == ["c", "b", "a"]
+
+
+def test_pods_of_similar_age_go_in_the_order_of_their_uids() -> None:
+    """Otherwise a zone whose pods were all replaced after an outage would lose them first, even months later."""
+    pods = [pod(name, ready_since=f"2026-01-{day}T00:00:00Z") for name, day in (("a", "01"), ("b", "02"), ("c", "31"))]
+    assert [p.name for p in _replicas.rank(pods, Counter(), START + timedelta(days=31))] == ["c", "a", "b"]
+
+
+def test_a_pod_that_is_not_yet_available_goes_before_a_crowded_one() -> None:
+    """A Deployment lowers the size by the number of unavailable pods, and relies on those being the ones to go."""
+    pods = [pod("crowded", node="n2"), pod("warming-up", ready_since="2026-01-01T00:00:55Z")]
+    order = _replicas.rank(pods, Counter({"n1": 1, "n2": 2}), START + timedelta(minutes=1), min_ready=10)
+    assert [p.name for p in order] == ["warming-up", "crowded"]
