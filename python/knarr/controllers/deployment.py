@@ -19,7 +19,8 @@ from typing import Any, Final
 from knarr.client.protocol import Object
 from knarr.controllers._annotations import NUMBER_MAX, number
 from knarr.controllers._deployment import rollout, status
-from knarr.controllers._deployment.rollout import DESIRED, HASH, REVISION, Deployment, Pod, ReplicaSet
+from knarr.controllers._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
+from knarr.controllers._deployment.template import HASH, template_key
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
@@ -38,11 +39,14 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 
 _OLD_PODS_PERIOD: Final = 0.5  # seconds between checks for old pods that are terminating
+_NAME_MAX: Final = 253  # characters in the name of a set
+_CREATE_ERROR: Final = "ReplicaSetCreateError"
 
 
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. conditions: the new ones; collisions: status.collisionCount."""
+    """The state of one reconcile. conditions: the new ones; collisions: status.collisionCount; revision: the new
+    set's, for the Deployment's annotation; created: the name of the set that the plan creates."""
 
     views: Views
     plan: Plan
@@ -54,6 +58,8 @@ class _Work:
     collisions: int
     now: datetime
     waiting: bool = False
+    revision: str = ""
+    created: str = ""
     amended: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
 
     def event(self, reason: str, message: str, kind: Any = "Normal") -> Event:
@@ -171,26 +177,32 @@ def _ensure_new(work: _Work, *, create: bool) -> bool:
         body["spec"] = {"minReadySeconds": min_ready}
     if body:
         _amend(work, new, body)
-    _note_revision(work, change.get(REVISION) or new.annotation(REVISION))
-    if deployment.deadline is not None and condition(work.conditions, "Progressing") is None:
-        found = f'Found new replica set "{new.name}"'
-        work.conditions = condition_set(
-            work.conditions, status.new_condition("Progressing", "True", "FoundNewReplicaSet", found, work.now)
-        )
+    work.revision = change.get(REVISION) or new.annotation(REVISION)
+    current = condition(work.conditions, "Progressing")
+    if current is None:
+        _note_progress(work, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
+    elif REVISION not in change and _creation_unnoted(deployment, new, current):
+        _note_creation(work, new.name)
     return not body
 
 
-def _note_revision(work: _Work, revision: str) -> None:
-    deployment = work.deployment
-    if revision and (deployment.annotations or {}).get(REVISION) != revision:
-        body = {"metadata": {"annotations": {REVISION: revision}}}
-        # through the status, like kube-controller-manager: writing the annotation to the object itself would create a
-        # new generation
-        work.plan.writes.append(
-            Write(
-                "patch", DEPLOYMENTS, deployment.namespace, deployment.name, body, "status", uid=deployment.uid, group=1
-            )
-        )
+def _creation_unnoted(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
+    """Whether the status that follows the creation of the set was left out or refused. Progressing then still
+    describes the last rollout, and this one would have no deadline. The same write carries the revision."""
+    if (deployment.spec or {}).get("paused") or new.annotation(HISTORY):
+        return False
+    noted = number((deployment.annotations or {}).get(REVISION))
+    return progress.get("reason") == _CREATE_ERROR or 0 < noted < number(new.annotation(REVISION))
+
+
+def _note_creation(work: _Work, name: str) -> None:
+    _note_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
+
+
+def _note_progress(work: _Work, reason: str, message: str) -> None:
+    if work.deployment.deadline is not None:
+        progress = status.new_condition("Progressing", "True", reason, message, work.now)
+        work.conditions = condition_set(work.conditions, progress)
 
 
 def _create(work: _Work, revision: int) -> None:
@@ -199,8 +211,8 @@ def _create(work: _Work, revision: int) -> None:
     spec = deployment.spec or {}
     template = spec.get("template") or {}
     salt = str(work.collisions) if work.collisions else ""
-    digest = stable_hash(rollout.template_key(template), salt)
-    name = f"{deployment.name}-{digest}"
+    digest = stable_hash(template_key(template), salt)
+    name = f"{deployment.name[: _NAME_MAX - len(digest) - 1].rstrip('.')}-{digest}"
     if work.views[ReplicaSet].get(deployment.namespace, name) is not None:
         work.collisions += 1
         work.plan.report.append(f"{name} already exists with another template")
@@ -230,22 +242,21 @@ def _create(work: _Work, revision: int) -> None:
         },
     }
     scaled = work.event("ScalingReplicaSet", f"Scaled up replica set {name} from 0 to {size}") if size else None
-    work.plan.writes.append(Write("create", REPLICA_SETS, deployment.namespace, body=body, on_success=scaled))
-    _note_revision(work, str(revision))
+    words = f'Failed to create new replica set "{name}": '
+    refused = work.event(_CREATE_ERROR, words + "{error}", "Warning")
+    work.plan.writes.append(
+        Write("create", REPLICA_SETS, deployment.namespace, body=body, on_success=scaled, on_failure=refused)
+    )
+    work.revision, work.created = str(revision), name
+    kept = work.conditions
+    _note_creation(work, name)
+
+    def failed(error: str) -> list[Write]:
+        progress = status.new_condition("Progressing", "False", _CREATE_ERROR, words + error, work.now)
+        conditions = condition_set(kept, progress)
+        return [] if conditions == kept else [_status_patch(deployment, {"status": {"conditions": conditions}})]
+
     if deployment.deadline is not None:
-        created = f'Created new replica set "{name}"'
-        kept = work.conditions
-        progress = status.new_condition("Progressing", "True", "NewReplicaSetCreated", created, work.now)
-        work.conditions = condition_set(work.conditions, progress)
-
-        def failed(error: str) -> list[Write]:
-            words = f'Failed to create new replica set "{name}": {error}'
-            refused = status.new_condition("Progressing", "False", "ReplicaSetCreateError", words, work.now)
-            conditions = condition_set(kept, refused)
-            if conditions == kept:
-                return []
-            return [_status_patch(deployment, {"status": {"conditions": conditions}})]
-
         work.plan.failed = failed
 
 
@@ -272,30 +283,31 @@ def _roll(work: _Work) -> bool:
 
 def _recreate(work: _Work) -> bool:
     """One step: no new pod is created before the last old one is gone."""
-    busy = [row for row in work.old if row.replicas > 0]
-    if busy:
-        _ensure_new(work, create=False)
-        for row in busy:
+    gone = _old_pods_gone(work)
+    steady = _ensure_new(work, create=gone)
+    for row in work.old:
+        if row.replicas > 0:
             _scale(work, row, 0)
-        return False
-    pods = work.views[Pod]
-    running = [
-        pod.name
-        for row in work.old
-        for pod in beside(row, pods.controlled_by(row.uid))
-        if pod.phase not in ("Succeeded", "Failed")
-    ]
-    if running:
-        work.plan.report.append(f"waiting for {len(running)} old pods to end")
-        work.waiting = True
-        return False
-    steady = _ensure_new(work, create=True)
-    if work.new is None:
+    if work.new is None or not gone:
         return False
     if work.new.replicas != work.deployment.replicas:
         _scale(work, work.new, work.deployment.replicas)
         return False
     return steady
+
+
+def _old_pods_gone(work: _Work) -> bool:
+    """Both must agree: a set's status leaves out terminating pods, and the view may lack pods that were just made."""
+    if not all(row.empty for row in work.old):
+        return False
+    pods = work.views[Pod]
+    running = sum(
+        pod.phase not in ("Succeeded", "Failed") for row in work.old for pod in beside(row, pods.controlled_by(row.uid))
+    )
+    if running:
+        work.plan.report.append(f"waiting for {running} old pods to end")
+        work.waiting = True
+    return not running
 
 
 def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
@@ -347,6 +359,8 @@ def _amendments(work: _Work) -> list[Write]:
 
 def _clean_up(work: _Work) -> None:
     for row in rollout.removable(work.deployment, work.old):
+        if row.uid in work.amended:  # a paused Deployment is scaling it up
+            continue
         work.plan.writes.append(
             Write(
                 "delete",
@@ -370,7 +384,8 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
     deployment = work.deployment
     after = _calculated(work)
     if rolling:
-        work.plan.requeue_after = status.rollout_conditions(deployment, work.new, work.sets, after, work.now)
+        new = work.new.name if work.new else work.created
+        work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)
     if work.waiting:  # no set changes when the last old pod is gone
         work.plan.requeue_after = _OLD_PODS_PERIOD
     before = deployment.status or {}
@@ -381,12 +396,17 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
     if work.collisions != int(before.get("collisionCount") or 0):
         after["collisionCount"] = work.collisions
         same = False
+    body: Object = {"status": after}
+    if work.revision and (deployment.annotations or {}).get(REVISION) != work.revision:
+        # With the status, because writing the annotation to the object itself would create a new generation.
+        body["metadata"] = {"annotations": {REVISION: work.revision}}
+        same = False
     if not same:
-        work.plan.writes.append(_status_patch(deployment, {"status": after}))
+        work.plan.writes.append(_status_patch(deployment, body))
 
 
 def _status_patch(deployment: Deployment, body: Object) -> Write:
-    # Only the uid: the plan's own revision annotation may change the resourceVersion just before.
+    # Only the uid: the status names the generation that it describes, so it is still true after a change of the spec.
     return Write(
         "patch",
         DEPLOYMENTS,
@@ -410,7 +430,9 @@ CONTROLLER = Controller(
             ReplicaSet,
             (
                 ItsController("Deployment"),
-                SelectedBy(Deployment, "spec.selector", orphans=True, fields=("metadata.labels",)),
+                SelectedBy(
+                    Deployment, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences")
+                ),
             ),
             labels=True,
         ),

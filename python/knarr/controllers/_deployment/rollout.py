@@ -11,9 +11,9 @@ from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.controllers._annotations import number
+from knarr.controllers._deployment.template import equivalent, template_key
 from knarr.controllers.runtime.objects import parse_time
 
-HASH: Final = "pod-template-hash"
 REVISION: Final = "deployment.kubernetes.io/revision"
 HISTORY: Final = "deployment.kubernetes.io/revision-history"
 DESIRED: Final = "deployment.kubernetes.io/desired-replicas"
@@ -149,24 +149,17 @@ def _scaled(value: Any, total: int, rounded: Any) -> int:
     return int(value or 0)
 
 
-def template_key(template: dict[str, Any] | None) -> dict[str, Any]:
-    """A template without the hash label, for comparison. Empty maps equal missing ones."""
-    template = dict(template or {})
-    metadata = dict(template.get("metadata") or {})
-    labels = {key: value for key, value in (metadata.get("labels") or {}).items() if key != HASH}
-    metadata["labels"] = labels
-    metadata = {key: value for key, value in metadata.items() if value}
-    return {"metadata": metadata, "spec": template.get("spec") or {}}
-
-
 def by_age(sets: list[ReplicaSet]) -> list[ReplicaSet]:
     return sorted(sets, key=lambda row: (row.created or "", row.name))
 
 
 def find_new(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | None:
-    """The oldest ReplicaSet with the deployment's template."""
+    """The oldest ReplicaSet with the deployment's template. One with the same spelling comes first, because earlier
+    releases made a set for each spelling of a quantity, and going back to an older set would replace the pods."""
     wanted = template_key((deployment.spec or {}).get("template"))
-    return next((row for row in by_age(sets) if template_key(row.template) == wanted), None)
+    ordered = by_age(sets)
+    same = next((row for row in ordered if template_key(row.template) == wanted), None)
+    return same or next((row for row in ordered if equivalent(template_key(row.template), wanted)), None)
 
 
 def annotations_for(

@@ -9,8 +9,8 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, min_available, seconds_left
-from knarr.controllers.runtime.objects import condition, condition_set, format_time
+from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, by_age, min_available, seconds_left
+from knarr.controllers.runtime.objects import condition, condition_set, format_time, parse_time
 
 _DONE: Final = "NewReplicaSetAvailable"
 _LATE: Final = "ProgressDeadlineExceeded"
@@ -76,10 +76,10 @@ def _progressing(deployment: Deployment, status: Object) -> bool:
 
 
 def rollout_conditions(
-    deployment: Deployment, new: ReplicaSet | None, sets: list[ReplicaSet], status: Object, now: datetime
+    deployment: Deployment, new: str, sets: list[ReplicaSet], status: Object, now: datetime
 ) -> float | None:
-    """Sets Progressing and ReplicaFailure in `status`. Returns the seconds after which to check for a missed
-    deadline."""
+    """Sets Progressing and ReplicaFailure in `status`. new: the name of the new set, or "" if there is none. Returns
+    the seconds after which to check for a missed deadline."""
     conditions: list[Object] = status["conditions"]
     deadline = deployment.deadline
     current = condition(conditions, "Progressing")
@@ -87,7 +87,7 @@ def rollout_conditions(
         conditions = [c for c in conditions if c.get("type") != "Progressing"]
     finished = status["replicas"] == status["updatedReplicas"] and current and current.get("reason") == _DONE
     if deadline is not None and not finished:
-        subject = f'ReplicaSet "{new.name}"' if new else f'Deployment "{deployment.name}"'
+        subject = f'ReplicaSet "{new}"' if new else f'Deployment "{deployment.name}"'
         if complete(deployment, status):
             done = new_condition("Progressing", "True", _DONE, f"{subject} has successfully progressed.", now)
             conditions = condition_set(conditions, done)
@@ -99,15 +99,8 @@ def rollout_conditions(
         elif timed_out(deployment, current, now):
             late = new_condition("Progressing", "False", _LATE, f"{subject} has timed out progressing.", now)
             conditions = condition_set(conditions, late)
-    failures = [found for row in sets if (found := condition((row.status or {}).get("conditions"), "ReplicaFailure"))]
-    if failures:
-        failure = failures[0]
-        conditions = condition_set(
-            conditions,
-            new_condition(
-                "ReplicaFailure", failure["status"], failure.get("reason", ""), failure.get("message", ""), now
-            ),
-        )
+    if failure := _replica_failure(new, sets, now):
+        conditions = condition_set(conditions, failure)
     else:
         conditions = [c for c in conditions if c.get("type") != "ReplicaFailure"]
     status["conditions"] = conditions
@@ -115,6 +108,16 @@ def rollout_conditions(
     if deadline is None or current is None or current.get("reason") in (_DONE, _LATE) or complete(deployment, status):
         return None
     return seconds_left(current.get("lastUpdateTime"), deadline, now) + 1
+
+
+def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object | None:
+    """The failure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
+    for row in sorted(by_age(sets), key=lambda row: row.name != new):
+        if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
+            since = parse_time(found.get("lastTransitionTime")) or now
+            words = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
+            return new_condition("ReplicaFailure", *words, since)
+    return None
 
 
 def timed_out(deployment: Deployment, current: Object | None, now: datetime) -> bool:
