@@ -138,6 +138,10 @@ class TestThreeMasters:
         m3.do("down")
         assert "the cluster works" in m3.refuses("recover", "--force-new-cluster")
         assert "the cluster still works" in m3.refuses("snapshot", "restore", tmp_path / "backup")
+        trusted = (m3.data_dir / "pki" / "ca.crt").rename(tmp_path / "ca.crt")
+        assert "not trusted" in m3.refuses("recover", "--force-new-cluster")
+        assert "not trusted" in m3.refuses("snapshot", "restore", tmp_path / "backup")
+        trusted.rename(m3.data_dir / "pki" / "ca.crt")
         assert not (m3.data_dir / "replaced").exists()
         m3.do("up", "--detach")
 

@@ -1,11 +1,11 @@
-"""For `knarr status`: asks each master whether it serves, and what its clock says."""
+"""For `knarr status` and the repairs: asks each master whether it serves, and what its clock says."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
@@ -17,7 +17,7 @@ from knarr.cluster.refusal import Refusal
 
 PATH: Final = "/knarr/v1/masters"
 CLOCK_SECONDS_MAX: Final = 60.0  # as at a join
-CLOCK_RESPONSE_SECONDS_MAX: Final = 2.0
+CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # longer than a master is asked for its group, so that a slow one shows here
 SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
 
 
@@ -63,11 +63,30 @@ def clock_problem(config: Config) -> Refusal | None:
     """A difference between this host's clock and those of all other masters that respond. If one agrees, the others
     report their own clocks."""
     others = [each for each in masters.known(config) if not config.master or f"https://{each}" != config.server_url]
+    return _clock_problem(config, _clock_differences(others).values())
+
+
+def refuse_unverified(config: Config, asked: Iterable[str], found: Iterable[peers.Peer]) -> None:
+    """Before a new group is founded: raises Refusal if a master runs that was asked and not found. It is slow, or this
+    host cannot verify its certificate, and it may well be working."""
+    differences = _clock_differences(sorted(set(asked) - {each.address for each in found}))
+    if differences:
+        message = f"a master runs at {', '.join(differences)}, but is too slow or has a certificate that is not trusted"
+        hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If that master is of no use, stop it"
+        raise _clock_problem(config, differences.values()) or Refusal(message, hint)
+
+
+def _clock_differences(addresses: Sequence[str]) -> dict[str, float]:
+    """For each master that responds: how many seconds this host's clock is ahead."""
 
     async def ask_all() -> list[float | None]:
-        return await asyncio.gather(*map(_seconds_ahead, others))
+        return await asyncio.gather(*map(_seconds_ahead, addresses))
 
-    differences = [each for each in asyncio.run(ask_all()) if each is not None]
+    answers = zip(addresses, asyncio.run(ask_all()), strict=True)
+    return {address: seconds for address, seconds in answers if seconds is not None}
+
+
+def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | None:
     ahead = min(differences, key=abs, default=0.0)
     if abs(ahead) <= CLOCK_SECONDS_MAX:
         return None

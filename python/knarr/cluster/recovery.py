@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from knarr.client.errors import ApiError
-from knarr.cluster import group_record, lifecycle, masters, peers, store_guard
+from knarr.cluster import group_record, lifecycle, master_status, masters, peers, store_guard
 from knarr.cluster.config import Config
 from knarr.cluster.failures import forget_refusal
 from knarr.cluster.group import MEMBERS
@@ -28,6 +28,7 @@ def recover(config: Config, say: Say) -> None:
     record, fellows = group_record.read(config), peers.fellow_masters(config)
     found = peers.ask(config, fellows)
     refuse_needless(config, record, fellows, found)
+    master_status.refuse_unverified(config, fellows, found)
     if not fellows and any(each.ready for each in peers.ask(config, [masters.own_address(config)])):
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return

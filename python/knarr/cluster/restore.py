@@ -14,7 +14,18 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import encryption, group_record, masters, peers, replaced, security, snapshot_file, startup, stores
+from knarr.cluster import (
+    encryption,
+    group_record,
+    master_status,
+    masters,
+    peers,
+    replaced,
+    security,
+    snapshot_file,
+    startup,
+    stores,
+)
 from knarr.cluster.config import (
     Config,
     is_given,
@@ -111,6 +122,8 @@ def refuse_beside_working_masters(
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
             raise Refusal(f"the cluster still works, on the masters at {working}", hint)
         say(f"warning: the saved cluster still works at {working}; this is a copy of it, which its hosts must not join")
+    if in_place or own in saved:
+        master_status.refuse_unverified(config, {*fellows, *saved} - {own}, found)
     return found
 
 

@@ -110,6 +110,8 @@ def test_a_clock_that_differs_from_the_masters_is_named(node: Config, monkeypatc
 
     monkeypatch.setattr(master_status, "server_time", server_time)
     assert "clock is 700 days behind" in told(node)
+    with pytest.raises(Refusal, match="clock is 700 days behind"):  # no certificate is valid, so no master is found
+        master_status.refuse_unverified(node, ["127.0.0.1:1"], [])
 
 
 def test_a_given_address_that_is_gone_is_named(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:
