@@ -1,14 +1,16 @@
-"""Goal: a rolling upgrade from an earlier release loses no write, restarts no pod, and migrates to the Raft CA.
+"""Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 5ec7ced also migrates to
+the Raft CA.
 
 Method: three masters and a node in network namespaces run real containers, while clients write to every master. On
 the way, masters crash, go back, join and leave. Start it with `sh tests/upgrade.sh`.
 
-usage: python tests/upgrade/run.py OLD_KNARR IMAGES
+usage: python tests/upgrade/run.py RELEASE OLD_KNARR IMAGES
 """
 
 from __future__ import annotations
 
 import base64
+import json
 import shutil
 import sys
 import tempfile
@@ -76,13 +78,13 @@ def label(master: Machine, node: str, labels: dict[str, str]) -> None:
 
 
 def ready_pods(master: Machine) -> dict[str, tuple]:
-    """By node: all that a restart of its pod would change."""
+    """By name: all that a restart of its pod would change."""
     found = {}
     for pod in master.api("GET", PODS)["items"]:
         for container in pod["status"].get("containerStatuses", ()):
             if container["ready"]:
                 started = (container["containerID"], container["restartCount"], container["state"])
-                found[pod["spec"]["nodeName"]] = (pod["metadata"]["uid"], pod["status"]["podIP"], *started)
+                found[pod["metadata"]["name"]] = (pod["metadata"]["uid"], pod["status"]["podIP"], *started)
     return found
 
 
@@ -139,7 +141,7 @@ def voters(master: Machine) -> set[str]:
     return {each["name"] for each in master.api("GET", "/knarr/v1/members")["members"] if each["voter"]}
 
 
-def join_and_leave(guest: Machine, program: Path, master: Machine, migrated: bool = False) -> None:
+def join_and_leave(guest: Machine, program: Path, master: Machine, migrated: bool) -> None:
     guest.program = program
     guest.knarr(*guest.join_arguments(master, "--master"), "--runtime", "hollow")
     eventually(lambda: guest.name in voters(master), WAIT_SECONDS, 1)
@@ -167,8 +169,8 @@ def check_identities(masters: list[Machine], stale: list[Path], kubelet_client: 
     assert "certificate" not in status and status["conditions"][-1]["type"] == "Failed", status
 
 
-def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    """The upgrade. While one master is down, writes prove that the other two reach each other."""
+def upgrade_two_masters(masters: list[Machine], guest: Machine, old: Path, writers: Writers) -> None:
+    """While one master is down, writes prove that the other two reach each other."""
     first, second, third = masters
     step("upgrading m1")
     first.stop()
@@ -181,13 +183,19 @@ def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, write
     third.start()
 
     step("a new master joins at an old one, and an old master at a new one; both leave")
-    join_and_leave(guest, KNARR, second)
-    join_and_leave(guest, old, first)
+    join_and_leave(guest, KNARR, second, is_migrated(second))
+    join_and_leave(guest, old, first, is_migrated(second))
 
     step("upgrading m2")
     second.stop()
     writers.wait_for_writes(first, third)
     second.start(KNARR)
+
+
+def roll(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
+    """The upgrade to the Raft CA."""
+    first, second, third = masters
+    upgrade_two_masters(masters, guest, old, writers)
 
     step("m1 renews its certificates and crashes")
     assert {"member", "raft"} <= set(first.knarr("certs", "renew").replace(",", " ").split())
@@ -231,9 +239,8 @@ def reject_old_release(masters: list[Machine], guest: Machine, old: Path, writer
     writers.wait_for_writes(*masters)
 
 
-def upgrade(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
-    *masters, node, guest = machines
-    first, workers = masters[0], [*masters, node]
+def start_old_cluster(masters: list[Machine], node: Machine, old: Path, images: Path) -> None:
+    first = masters[0]
     step("starting three masters and a node of the old release")
     first.knarr("init", "--node-name", first.name, "--node-ip", first.address)
     for master in masters[1:]:
@@ -249,7 +256,96 @@ def upgrade(machines: list[Machine], old: Path, images: Path, directory: Path) -
 
     step("starting pods")
     first.knarr("image", "load", images)
-    deploy(first, len(workers))
+    deploy(first, len(masters) + 1)
+
+
+def deploy_databases(master: Machine) -> None:
+    """A StatefulSet whose pods write a line of their own to a local volume once, and print it."""
+    container = {
+        "name": "db",
+        "image": "knarr.dev/busybox:1",
+        "command": [
+            "sh",
+            "-c",
+            "[ -e /d/id ] || cat /proc/sys/kernel/random/uuid > /d/id; cat /d/id; exec sleep 86400",
+        ],
+        "volumeMounts": [{"name": "d", "mountPath": "/d"}],
+    }
+    labels, claim = {"app": "db"}, {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    spec = {
+        "replicas": 2,
+        "selector": {"matchLabels": labels},
+        "template": {
+            "metadata": {"labels": labels},
+            "spec": {"containers": [container], "terminationGracePeriodSeconds": 1},
+        },
+        "volumeClaimTemplates": [{"metadata": {"name": "d"}, "spec": claim}],
+    }
+    master.api("POST", "/apis/apps/v1/namespaces/default/statefulsets", {"metadata": {"name": "db"}, "spec": spec})
+
+
+def databases(master: Machine) -> list[str]:
+    """What their volumes hold."""
+
+    def read() -> list[str]:
+        lines = [master.api("GET", f"{PODS}/db-{number}/log") for number in range(2)]
+        assert all(lines)
+        return lines
+
+    return eventually(read, WAIT_SECONDS, 1)
+
+
+def upgrade_from_6b337259(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+    *masters, node, guest = machines
+    (first, second, third), workers = masters, [*masters, node]
+    start_old_cluster(masters, node, old, images)
+    deploy_databases(first)
+    stored = databases(first)
+    eventually(lambda: len(ready_pods(first)) == len(workers) + len(stored), WAIT_SECONDS, 1)
+    pods, pages = ready_pods(first), [page(each) for each in workers]
+
+    writers = Writers(masters)
+    with writers.running():
+        upgrade_two_masters(masters, guest, old, writers)
+        step("upgrading m3, then n1")
+        third.stop()
+        writers.wait_for_writes(first, second)
+        third.start(KNARR)
+        node.stop()
+        node.start(KNARR)
+        writers.wait_for_writes(*masters)
+
+    step("checking writes, pods, volumes and records")
+    writers.check()
+    assert [page(each) for each in workers] == pages
+    eventually(lambda: ready_pods(first) == pods, WAIT_SECONDS, 1)
+    for number in range(len(stored)):
+        first.api("DELETE", f"{PODS}/db-{number}")
+    eventually(
+        lambda: (
+            (now := ready_pods(first)).keys() == pods.keys()
+            and now["db-0"] != pods["db-0"]
+            and now["db-1"] != pods["db-1"]
+        ),
+        WAIT_SECONDS,
+        1,
+    )
+    assert databases(first) == stored
+    assert len({json.loads((each.data_dir / "group.json").read_bytes())["group"]["id"] for each in workers}) == 1
+    report(writers, pods)
+
+
+def report(writers: Writers, pods: dict[str, tuple]) -> None:
+    step(
+        f"passed: {len(writers.acknowledged)} acknowledged writes are on all masters, {len(pods)} pods never restarted;"
+        f" the longest pause between writes was {writers.longest_pause():.1f} s"
+    )
+
+
+def upgrade_from_5ec7ced(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+    *masters, node, guest = machines
+    first, workers = masters[0], [*masters, node]
+    start_old_cluster(masters, node, old, images)
     pods, pages = ready_pods(first), [page(each) for each in workers]
     assert len(set(pages)) == len(workers) and all(each.endswith("hello") for each in pages), pages
     stale = [certificate_by_csr(first, directory), kept(first, "member", directory)]
@@ -279,19 +375,19 @@ def upgrade(machines: list[Machine], old: Path, images: Path, directory: Path) -
     first.knarr("keys", "retire", "--grace", "0s")
     assert [master.request("GET", "/api", certificate=stale[0])[0] for master in masters] == [401, 401, 401]
     assert [page(each) for each in workers] == pages and ready_pods(first) == pods
-    step(
-        f"passed: {len(writers.acknowledged)} acknowledged writes are on all masters, {len(pods)} pods never restarted;"
-        f" the longest pause between writes was {writers.longest_pause():.1f} s"
-    )
+    report(writers, pods)
 
 
-def main(old: Path, images: Path) -> None:
+UPGRADES = {"5ec7ced": upgrade_from_5ec7ced, "6b337259": upgrade_from_6b337259}
+
+
+def main(release: str, old: Path, images: Path) -> None:
     names = ("m1", "m2", "m3", "n1", "guest")
     directory = Path(tempfile.mkdtemp(prefix="knarr-upgrade-"))
     with hosts(len(names)) as places:
         machines = [Machine(name, *place, directory / name, old) for name, place in zip(names, places, strict=True)]
         try:
-            upgrade(machines, old, images, directory)
+            UPGRADES[release](machines, old, images, directory)
         except BaseException:
             for logs in directory.glob("*/logs"):
                 shutil.copytree(logs, directory / f"{logs.parent.name}-logs")
@@ -307,4 +403,4 @@ def main(old: Path, images: Path) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]).absolute(), Path(sys.argv[2]).absolute())
+    main(sys.argv[1], Path(sys.argv[2]).absolute(), Path(sys.argv[3]).absolute())
