@@ -149,5 +149,6 @@ def status_problem(found: Status) -> Refusal | None:
     """For `knarr status`. A master whose key file is gone would not start again."""
     for each in found.get("masters", ()):
         if each["problem"]:
-            return Refusal(f"master {each['name']}: {each['problem']}", "correct that; see docs/encryption.md")
+            hint = f"run `knarr status` on {each['name']}; see docs/encryption.md"
+            return Refusal(f"master {each['name']}: {each['problem']}", hint)
     return None
