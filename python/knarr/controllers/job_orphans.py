@@ -61,7 +61,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     # The view of Jobs may be behind that of pods, so the server confirms that the Job of a live pod is gone.
     owners = (_controller(pod) for pod in batch if pod.deleted is None)
     unseen = {(each["name"], each["uid"]) for each in owners if each and views[Ended].of_uid(each["uid"]) is None}
-    plan.writes += [Write("absent", JOBS, namespace, job, uid=uid) for job, uid in sorted(unseen)]
+    plan.writes += [Write("absent", JOBS, namespace, job, uid=uid, missing_ok=True) for job, uid in sorted(unseen)]
     plan.writes += [release(namespace, pod.name, pod.uid, 1) for pod in batch]
     if len(batch) < len(orphans):
         plan.requeue_after = _NEXT_ROUND

@@ -395,7 +395,8 @@ def test_a_pod_keeps_its_finalizer_while_the_view_lacks_its_job() -> None:
     w.stalled.add(JOBS)
     w.put(JOBS, job)
     add(w, "a", "Running")
-    w.step("job-orphans", "default/a")
+    check, _ = w.step("job-orphans", "default/a").writes
+    assert (check.verb, check.missing_ok) == ("absent", True), "404 confirms that the Job is gone"
     assert pods(w)[0]["metadata"]["finalizers"] == [TRACKING]
 
 
