@@ -1,0 +1,82 @@
+"""Play random sequences of changes on Kubernetes and on knarr, and compare the objects after each step.
+
+usage: python -m tests.oracle.histories [--seed N] [--sequences N] [--record]
+
+Needs no root. Prints each difference that kept.py does not list, with its steps, and then exits with 1.
+
+    workloads.py, storage.py   choose each step from the seed and from Kubernetes' settled objects
+    kubernetes.py              executes them (stage.py), and records the state after each (state.py)
+    replay.py                  gives the same steps to knarr, until the first state that differs
+
+Controllers race with each other, so some steps have several outcomes. Steps that led to a difference are therefore
+repeated on Kubernetes. If it then ends as knarr did, the sequence counts as decided by chance.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+
+from bench.processes import exit_on_sigterm
+from tests.oracle.histories import kubernetes
+from tests.oracle.histories.history import SAMPLE, History, write
+from tests.oracle.histories.replay import Difference, replay, unexplained
+
+AT_ONCE = 125
+REPEATS = 6
+PATIENCE_SECONDS = 12.0  # more than the longest back-off of knarr's scheduler
+SAMPLE_SEQUENCES = 20
+
+
+def by_chance(found: Sequence[Difference]) -> set[int]:
+    """The seeds for which another run of Kubernetes ends as knarr did."""
+    by_seed = {each.history.seed: each for each in found}
+    return {
+        run.seed
+        for run in kubernetes.repeat([each.history for each in found] * REPEATS)
+        if run.steps == by_seed[run.seed].history.steps and not unexplained(run.states[-1], by_seed[run.seed].ours)
+    }
+
+
+def compare(seeds: range) -> int:
+    found: list[Difference] = []
+    for start in range(0, len(seeds), AT_ONCE):
+        found += replay(kubernetes.generate(seeds[start : start + AT_ONCE]), PATIENCE_SECONDS)
+        print(f"played {min(start + AT_ONCE, len(seeds))} of {len(seeds)} sequences", flush=True)
+    chance = by_chance(found) if found else set()
+    different = [each for each in found if each.history.seed not in chance]
+    for each in different:
+        print(each)
+    print(
+        f"{len(seeds) - len(found)} the same, {len(chance)} decided by chance {sorted(chance)}, {len(different)} differ"
+    )
+    return int(bool(different))
+
+
+def steady(histories: Sequence[History]) -> list[History]:
+    """Those that Kubernetes plays alike each time."""
+    runs = kubernetes.repeat([*histories] * REPEATS)
+    return [history for history in histories if runs.count(history) == REPEATS]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.oracle.histories", description=__doc__.partition("\n")[0])
+    parser.add_argument("--seed", type=int, default=0, help="of the first sequence")
+    parser.add_argument("--sequences", type=int, help=f"500, or {SAMPLE_SEQUENCES} with --record")
+    parser.add_argument("--record", action="store_true", help="save Kubernetes' side as the suite's sample")
+    given = parser.parse_args()
+    if given.seed < 0 or (given.sequences is not None and given.sequences < 1):
+        parser.error("--seed must be at least 0, and --sequences at least 1")
+    exit_on_sigterm()
+    seeds = range(given.seed, given.seed + (given.sequences or (SAMPLE_SEQUENCES if given.record else 500)))
+    if not given.record:
+        return compare(seeds)
+    sample = steady(kubernetes.generate(seeds))
+    write(SAMPLE, sample)
+    print(f"recorded {len(sample)} sequences; {len(seeds) - len(sample)} more were decided by chance")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
