@@ -97,6 +97,36 @@ def test_another_process_takes_over(client: tuple[SyncClient, str], tmp_path: Pa
             assert second.wait(DEADLINE_SECONDS) == 0
 
 
+@pytest.mark.parametrize("name", ["own", "default-scheduler"])
+def test_each_pod_gets_a_local_volume_of_its_own(client: tuple[SyncClient, str], tmp_path: Path, name: str) -> None:
+    api, kubeconfig = client
+    spec = {"storageClassName": name, "accessModes": ["ReadWriteOnce"]}
+    waits = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
+    api.create({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name}, **waits})
+    hosts = [node["metadata"]["name"] for node in api.list("nodes")][:2]
+    for number, host in enumerate(hosts):
+        term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [host]}]}
+        disk = {"capacity": {"storage": "1Gi"}, "local": {"path": "/none"}}
+        disk |= {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+        metadata = {"name": f"{name}-{number}"}
+        api.create({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec | disk})
+        claim = spec | {"resources": {"requests": {"storage": "1Gi"}}}
+        api.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": claim})
+        volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": metadata["name"]}}]
+        api.create(pod(metadata["name"], schedulerName=name, volumes=volumes))
+    with ExitStack() as stack:
+        if name == "own":
+            stack.enter_context(scheduler(tmp_path, "log", kubeconfig))
+        for each in (f"{name}-{number}" for number in range(len(hosts))):
+            api.wait(f"pod/{each}", "condition=PodScheduled", timeout=DEADLINE_SECONDS)
+            claim = api.get("persistentvolumeclaim", each)
+            assert "volume.kubernetes.io/selected-node" not in claim["metadata"]["annotations"]
+            volume = api.get("persistentvolume", claim["spec"]["volumeName"])
+            [term] = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
+            assert term["matchExpressions"][0]["values"] == [api.get("pod", each)["spec"]["nodeName"]]
+            assert volume["metadata"]["annotations"]["pv.kubernetes.io/bound-by-controller"] == "yes"
+
+
 def test_a_stock_kube_scheduler_works_here(client: tuple[SyncClient, str], tmp_path: Path) -> None:
     api, kubeconfig = client
     printed = subprocess.run(["sh", ROOT / "tests/kube-scheduler.sh"], check=True, stdout=subprocess.PIPE, text=True)

@@ -26,6 +26,7 @@ Made = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
 _BATCH: Final = 256  # pods that a plugin gets at once
 _REQUIRED: Final = ("nodes", "pods")
 _PRIORITY_CLASSES: Final = "priorityclasses.scheduling.k8s.io"
+_CAPACITY: Final = ("csidrivers.storage.k8s.io", "csistoragecapacities.storage.k8s.io")  # listed in this order
 _NAMESPACE: Final = "default"
 _GROUP: Final = "scheduling.x-k8s.io/pod-group"
 
@@ -66,8 +67,11 @@ class Snapshot:
             except InputError:  # the server lacks the kind
                 if kind in _REQUIRED:
                     raise
-            except Forbidden:  # the cluster's own pods have their priorities already
-                if kind != _PRIORITY_CLASSES:
+            except Forbidden:
+                if kind in _CAPACITY:
+                    warnings.warn(f"storage capacity is ignored: you may not list {kind}", stacklevel=2)
+                    objects = [item for item in objects if item.get("kind") != "CSIDriver"]
+                elif kind != _PRIORITY_CLASSES:  # the cluster's own pods have their priorities already
                     raise
         return cls(objects, **options)
 

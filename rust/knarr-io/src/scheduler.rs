@@ -22,8 +22,7 @@ use std::time::Duration;
 use knarr_base::{BoxFuture, Clock, Rng, Term, restarting};
 use knarr_scheduler::changes::Subject;
 use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
-use knarr_scheduler::volumes::SELECTED_NODE;
-use knarr_scheduler::{Assignment, Choice, Outcome, Release, Scheduler, Unschedulable};
+use knarr_scheduler::{Assignment, Choice, Failure, Outcome, Release, Scheduler, Unschedulable};
 pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Map, Str, Value};
 use tokio::runtime::Handle;
@@ -92,6 +91,11 @@ pub enum Write {
     /// A merge patch of a PersistentVolumeClaim.
     Claim {
         namespace: Str,
+        name: Str,
+        patch: Value,
+    },
+    /// A merge patch of a PersistentVolume.
+    Volume {
         name: Str,
         patch: Value,
     },
@@ -213,8 +217,9 @@ impl Driver {
         for outcome in outcomes {
             match outcome {
                 Outcome::Assigned(assignment) => assigned.push(assignment),
-                Outcome::Chosen(choice) => self.tell_claims(term, &choice),
-                Outcome::Unschedulable(why) => self.tell_unschedulable(term, why),
+                Outcome::Chosen(choice) => self.write_reservations(term, choice),
+                Outcome::Failed(failure) => self.tell_failure(term, failure),
+                Outcome::Unschedulable(why) => self.tell_unschedulable(term, why, "Unschedulable"),
                 Outcome::Released(Release { pods, message }) => self.release(term, &pods, &message),
             }
         }
@@ -235,19 +240,36 @@ impl Driver {
         }
     }
 
-    /// Write the chosen node into a pod's claims.
-    fn tell_claims(&mut self, term: Term, choice: &Choice) {
-        let Choice { assignment, claims } = choice;
-        let chosen = map([(SELECTED_NODE, Value::from(assignment.node.as_str()))]);
-        let patch = map([("metadata", map([("annotations", chosen)]))]);
-        let told = claims.iter().all(|name| {
-            let (namespace, name, patch) = (assignment.namespace.clone(), name.clone(), patch.clone());
-            self.runtime.block_on(self.cluster.write(term, Write::Claim { namespace, name, patch }))
-        });
-        if !told {
-            self.recorder.finished(assignment, false, self.clock.now());
-            self.scheduler.forget(assignment, self.clock.now());
+    /// Write the claims into the chosen volumes, and the node into the claims whose volumes are to be created.
+    fn write_reservations(&mut self, term: Term, choice: Choice) {
+        let Choice { assignment, reservations } = choice;
+        if !self.scheduler.is_binding(&assignment) {
+            return;
         }
+        for reservation in reservations {
+            let Some(patch) = reservation.patch(&assignment.node) else { continue };
+            let (what, write) = match reservation.volume {
+                Some(volume) => {
+                    (format!("persistentvolume {:?}", volume.name), Write::Volume { name: volume.name, patch })
+                }
+                None => {
+                    let (namespace, name) = (reservation.namespace, reservation.claim.name);
+                    (format!("persistentvolumeclaim {name:?}"), Write::Claim { namespace, name, patch })
+                }
+            };
+            if !self.runtime.block_on(self.cluster.write(term, write)) {
+                self.scheduler.forget(&assignment, self.clock.now());
+                let why = format!("cannot update {what}: it has changed, or the request was refused");
+                return self.tell_failure(term, Failure::of_volumes(assignment, &why));
+            }
+        }
+    }
+
+    fn tell_failure(&mut self, term: Term, failure: Failure) {
+        self.recorder.finished(&failure.assignment, false, self.clock.now());
+        let Failure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
+        let why = Unschedulable { namespace, name, uid, message, nominated: None, victims: Vec::new() };
+        self.tell_unschedulable(term, why, "SchedulerError");
     }
 
     fn tell_scheduled(&self, term: Term, assignment: &Assignment) {
@@ -256,7 +278,8 @@ impl Driver {
         self.record(term, (namespace, name, uid), "Normal", "Scheduled", "Binding", &message);
     }
 
-    fn tell_unschedulable(&mut self, term: Term, why: Unschedulable) {
+    /// reason: of the condition PodScheduled.
+    fn tell_unschedulable(&mut self, term: Term, why: Unschedulable, reason: &str) {
         let Unschedulable { namespace, name, uid, message, nominated, victims } = why;
         if !self.preempt(term, &uid, &victims) {
             self.scheduler.reconsider();
@@ -270,7 +293,7 @@ impl Driver {
         let condition = map([
             ("type", "PodScheduled".into()),
             ("status", "False".into()),
-            ("reason", "Unschedulable".into()),
+            ("reason", reason.into()),
             ("message", Value::from(message.as_str())),
             ("lastProbeTime", Value::Null),
             ("lastTransitionTime", Value::from(self.clock.wall().rfc3339().as_str())),

@@ -181,6 +181,10 @@ fn request(write: Write) -> Call {
             call(Method::DELETE, format!("{}/{name}", path("", &namespace, "pods")), Some(&options), JSON)
         }
         Write::Event { namespace, event } => call(Method::POST, path("", &namespace, "events"), Some(&event), JSON),
+        Write::Volume { name, patch } => {
+            let path = format!("{}/{name}", path("", "", "persistentvolumes"));
+            call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")
+        }
         Write::Claim { namespace, name, patch } => {
             let path = format!("{}/{name}", path("", &namespace, "persistentvolumeclaims"));
             call(Method::PATCH, path, Some(&patch), "application/merge-patch+json")

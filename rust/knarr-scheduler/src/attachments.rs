@@ -26,8 +26,8 @@ pub struct Attachments {
 impl Attachments {
     /// A pod came to a node (`sign` 1) or left it (-1).
     pub fn count(&mut self, node: &Str, pod: &Pod, sign: i64) {
-        for name in &pod.claims {
-            let claim = (pod.namespace.clone(), name.clone());
+        for used in &pod.claims {
+            let claim = (pod.namespace.clone(), used.name.clone());
             let there = self.claims.entry(node.clone()).or_default();
             add(there, &claim, sign);
             if there.is_empty() {

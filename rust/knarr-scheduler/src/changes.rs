@@ -18,12 +18,14 @@ pub enum Subject {
     /// How many volumes a node may have.
     VolumeLimits,
     VolumeAttachment,
+    Driver,
+    StorageCapacity,
     Pod,
 }
 
 /// (what, group, resource, kind), all in version v1. Pods are last, because the other objects are needed to judge them.
 /// A server may lack all of them but nodes and pods.
-pub static SUBJECTS: [(Subject, &str, &str, &str); 13] = [
+pub static SUBJECTS: [(Subject, &str, &str, &str); 15] = [
     (Subject::Node, "", "nodes", "Node"),
     (Subject::Budget, "policy", "poddisruptionbudgets", "PodDisruptionBudget"),
     (Subject::Namespace, "", "namespaces", "Namespace"),
@@ -36,6 +38,8 @@ pub static SUBJECTS: [(Subject, &str, &str, &str); 13] = [
     (Subject::Claim, "", "persistentvolumeclaims", "PersistentVolumeClaim"),
     (Subject::VolumeLimits, "storage.k8s.io", "csinodes", "CSINode"),
     (Subject::VolumeAttachment, "storage.k8s.io", "volumeattachments", "VolumeAttachment"),
+    (Subject::Driver, "storage.k8s.io", "csidrivers", "CSIDriver"),
+    (Subject::StorageCapacity, "storage.k8s.io", "csistoragecapacities", "CSIStorageCapacity"),
     (Subject::Pod, "", "pods", "Pod"),
 ];
 
@@ -73,6 +77,8 @@ impl Scheduler {
             (Subject::Volume, _) => self.change_volumes(|known| known.put_volume(name, object)),
             (Subject::Claim, _) => self.change_volumes(|known| known.put_claim(namespace, name, object)),
             (Subject::VolumeLimits, _) => self.change_volumes(|known| known.attachments.put_limits(name, object)),
+            (Subject::Driver, _) => self.change_capacity(|known| known.put_driver(name, object)),
+            (Subject::StorageCapacity, _) => self.change_capacity(|known| known.put_capacity(namespace, name, object)),
             (Subject::VolumeAttachment, _) => {
                 self.change_volumes(|known| known.attachments.put_attachment(name, object));
             }

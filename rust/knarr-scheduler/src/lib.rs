@@ -49,7 +49,7 @@ pub use nodes::Ordinal;
 pub use opinion::Opinion;
 pub use pod::Pod;
 pub use problem::Problem;
-pub use scheduler::{Account, Assignment, Choice, Options, Outcome, Release, Scheduler, Seen, Unschedulable};
+pub use scheduler::{Account, Assignment, Choice, Failure, Options, Outcome, Release, Scheduler, Seen, Unschedulable};
 pub use snapshot::{Decisions, Snapshot, Twice};
 
 /// Maps and sets without a random seed: the same changes give the same decisions.

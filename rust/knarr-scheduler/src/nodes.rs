@@ -20,6 +20,7 @@ use crate::images::Images;
 use crate::plugins::volume_restrictions::Disk;
 use crate::pod::Demands;
 use crate::queue::Key;
+use crate::volumes::Host;
 
 /// A node's index in every column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -88,6 +89,10 @@ impl Nodes {
 
     pub fn ordinal(&self, name: &str) -> Option<Ordinal> {
         self.by_name.get(name).copied()
+    }
+
+    pub fn host(&self, at: Ordinal) -> Host<'_> {
+        Host { name: &self.name[at.index()], labels: &self.labels[at.index()] }
     }
 
     /// Process a Node object in its current state. Returns whether the change may allow a waiting pod.

@@ -28,7 +28,7 @@ pub struct Demands {
     pub placement: Placement,
     pub preferred: Vec<(i64, Term)>,
     pub ports: Vec<HostPort>,
-    /// The nodes that can reach its volumes. Known only when the pod is scheduled, because it does not depend on the
+    /// The nodes that can reach its bound volumes. Known only when the pod is scheduled, because it does not depend on the
     /// pod alone.
     pub volumes: Vec<Reach>,
     /// Disks that it mounts without a claim.
@@ -37,6 +37,14 @@ pub struct Demands {
     pub zones: Vec<(Str, Vec<Str>)>,
     /// It claims devices.
     pub devices: bool,
+}
+
+/// A PersistentVolumeClaim of a pod, in its namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodClaim {
+    pub name: Str,
+    /// It is created for this pod, which must be its owner.
+    pub ephemeral: bool,
 }
 
 /// One pod as the scheduler sees it.
@@ -64,8 +72,8 @@ pub struct Pod {
     /// It has scheduling gates: it is not scheduled until they are removed.
     pub gated: bool,
     pub labels: Arc<Vec<(Str, Str)>>,
-    /// The PersistentVolumeClaims of its volumes, in its namespace.
-    pub claims: Vec<Str>,
+    /// The claims of its volumes, each of them once.
+    pub claims: Vec<PodClaim>,
     pub demands: Arc<Demands>,
     pub ties: Arc<Ties>,
     /// The images of all its containers, with a tag.
@@ -155,12 +163,20 @@ fn is_preempted(object: &Value) -> bool {
 }
 
 /// An ephemeral volume has a claim of the pod's own.
-fn claims(pod: &str, spec: &Value) -> Vec<Str> {
+fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
     let claim = |volume: &Value| match volume.str_at(&["persistentVolumeClaim", "claimName"]) {
-        "" => volume.get("ephemeral").map(|_| Str::from(format!("{pod}-{}", volume.str_at(&["name"])))),
-        name => Some(Str::from(name)),
+        "" => volume
+            .get("ephemeral")
+            .map(|_| PodClaim { name: Str::from(format!("{pod}-{}", volume.str_at(&["name"]))), ephemeral: true }),
+        name => Some(PodClaim { name: Str::from(name), ephemeral: false }),
     };
-    list(spec, "volumes").iter().filter_map(claim).collect()
+    let mut claims: Vec<PodClaim> = Vec::new();
+    for claim in list(spec, "volumes").iter().filter_map(claim) {
+        if claims.iter().all(|each| each.name != claim.name) {
+            claims.push(claim);
+        }
+    }
+    claims
 }
 
 fn demands(spec: &Value) -> Demands {

@@ -72,6 +72,8 @@ pub struct Profile {
     /// (`minCandidateNodesPercentage`).
     pub candidates_min: usize,
     pub candidates_percent: usize,
+    /// How long a pod waits on its node until its claims are bound (`bindTimeoutSeconds`).
+    pub bind_timeout_seconds: u64,
 }
 
 /// How NodeResourcesFit scores.
@@ -102,6 +104,7 @@ impl Default for Profile {
             fit: Fit::default(),
             candidates_min: 100,
             candidates_percent: 10,
+            bind_timeout_seconds: 600,
         }
     }
 }

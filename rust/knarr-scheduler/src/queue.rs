@@ -153,6 +153,12 @@ impl Queue {
         }
     }
 
+    /// The same for some of them.
+    pub fn release_where(&mut self, concerns: impl Fn(&Key) -> bool) {
+        let keys: Vec<Key> = self.parked.iter().map(|(_, key)| key).filter(|key| concerns(key)).cloned().collect();
+        keys.iter().for_each(|key| self.release(key));
+    }
+
     /// The same for one pod, if it is parked.
     pub fn release_one(&mut self, key: &Key) {
         if self.waiting.get(key).is_some_and(|waiting| matches!(waiting.state, State::Parked { .. })) {

@@ -20,12 +20,12 @@ use crate::class::Classes;
 use crate::gang::Gangs;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::{Demands, Pod};
-use crate::profile::Profile;
+use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
 use crate::relations::Ties;
 use crate::shared::Shared;
 use crate::state::{Request, State};
-use crate::volumes::Volumes;
+use crate::volumes::{Reservation, Volumes};
 pub use account::{Account, Seen};
 use claims::Binding;
 use place::Scratch;
@@ -66,12 +66,19 @@ pub struct Unschedulable {
     pub victims: Vec<Assignment>,
 }
 
-/// A node was chosen for a pod with claims that have no volume yet. The node must be written to the claims, and the pod
-/// is assigned once they are bound.
+/// A node was chosen for a pod with claims that have no volume yet. The reservations must be written, and the pod
+/// is assigned once the claims are bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub assignment: Assignment,
-    pub claims: Vec<Str>,
+    pub reservations: Vec<Reservation>,
+}
+
+/// A pod has lost the node that was chosen for it, and is tried again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    pub assignment: Assignment,
+    pub message: String,
 }
 
 /// A gang did not become complete in time. Its pods that run must be evicted, because others may need their nodes.
@@ -86,6 +93,7 @@ pub struct Release {
 pub enum Outcome {
     Assigned(Assignment),
     Chosen(Choice),
+    Failed(Failure),
     Unschedulable(Unschedulable),
     Released(Release),
 }
@@ -109,8 +117,12 @@ pub struct Scheduler {
     gangs: Gangs,
     /// Pods with a node whose claims are not bound yet.
     binding: HashMap<Key, Binding>,
-    /// Claims have changed since `binding` was last checked.
+    /// Claims, volumes or nodes have changed since `binding` was last checked.
     claims_changed: bool,
+    /// No pod in `binding` runs out of time before this.
+    binding_due: Option<Instant>,
+    /// More volumes can be created than when pods were last tried.
+    capacity_grew: bool,
     rng: Box<dyn Rng>,
     /// Where the next search starts, so that all nodes get their turn.
     start: usize,
@@ -149,6 +161,8 @@ impl Scheduler {
             gangs: Gangs::default(),
             binding: HashMap::default(),
             claims_changed: false,
+            binding_due: None,
+            capacity_grew: false,
             rng,
             start: 0,
             openings: 0,
@@ -176,10 +190,10 @@ impl Scheduler {
     /// When `schedule` may next have something to do; Some(now or earlier) if pods are ready.
     pub fn wakes_at(&self) -> Option<Instant> {
         let settles = self.claims_changed && !self.binding.is_empty();
-        if settles || self.queue.ready() > 0 {
+        if settles || self.capacity_grew || self.queue.ready() > 0 {
             return Some(Instant(0));
         }
-        [self.queue.wakes_at(), self.gangs.wakes_at()].into_iter().flatten().min()
+        [self.queue.wakes_at(), self.gangs.wakes_at(), self.binding_due].into_iter().flatten().min()
     }
 
     /// Process a Node object in its current state.
@@ -191,6 +205,7 @@ impl Scheduler {
                 self.count_absent(name);
                 self.reserve_again(name);
             }
+            self.claims_changed = true;
             self.opened();
         }
     }
@@ -208,6 +223,7 @@ impl Scheduler {
             nomination.at = None;
         }
         self.state.nodes.remove(name);
+        self.claims_changed = true;
         self.openings += 1;
     }
 
@@ -299,7 +315,7 @@ impl Scheduler {
             self.queue.remove(&key);
         }
         if node.is_none() || !pod.node.is_empty() {
-            self.unbind(&key);
+            self.cancel_binding(&key);
         }
         let pod = Arc::new(pod);
         self.note_nomination(&key, &pod, waits, nominated_before);
@@ -311,7 +327,7 @@ impl Scheduler {
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
         let key = key_of(namespace, name);
         self.queue.remove(&key);
-        self.unbind(&key);
+        self.cancel_binding(&key);
         let Some(entry) = self.pods.remove(&key) else { return };
         self.gangs.change(&key, Some(&entry.pod), None);
         self.deny(&key);
@@ -325,7 +341,7 @@ impl Scheduler {
     /// The binding of an assignment was refused. Release its resources and try again later.
     pub fn forget(&mut self, assignment: &Assignment, now: Instant) {
         let key = key_of(&assignment.namespace, &assignment.name);
-        let binding = self.binding.remove(&key);
+        let binding = self.cancel_binding(&key);
         let Some(entry) = self.pods.get(&key) else { return };
         if entry.pod.uid != assignment.uid || !entry.pod.node.is_empty() {
             return;
@@ -341,7 +357,7 @@ impl Scheduler {
 
     /// A pod loses its node before it was bound there, and is tried again after a back-off.
     fn give_back(&mut self, key: &Key, now: Instant) {
-        self.binding.remove(key);
+        self.cancel_binding(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
         let (pod, placed_on) = (entry.pod.clone(), entry.placed_on.take());
         if let Some(node) = placed_on {
@@ -368,6 +384,7 @@ impl Scheduler {
         limit: usize,
         searched: &mut dyn FnMut(&Str, &[Outcome]),
     ) -> Vec<Outcome> {
+        self.wake_for_capacity();
         let mut outcomes = self.bound_claims(now);
         let released = self.release_gangs(now);
         if !released.is_empty() {
@@ -395,14 +412,14 @@ impl Scheduler {
             self.load_reserved(&lower, -1);
             let (first, plain) = (own.as_ref().and_then(|own| own.at), own.is_none() && lower.is_empty());
             let placed = match self.request_of(&pod) {
-                Ok((request, unbound)) => {
+                Ok(request) => {
                     let plain = plain && !request.is_special();
                     let found = self.place(&request, pod.priority, first, plain);
                     if self.watched.as_ref() == Some(&key) {
                         self.give_account(&request, &found);
                     }
                     match found {
-                        Ok(at) => Ok((at, unbound)),
+                        Ok(at) => Ok((at, self.reserve_volumes(&request.unbound, at))),
                         Err(message) => {
                             self.state.relations.await_change(&request.rules, &key);
                             Err(self.make_room(own.as_ref(), &pod, Some(&request), message, plain))
@@ -413,10 +430,10 @@ impl Scheduler {
             };
             self.load_reserved(&lower, 1);
             match placed {
-                Ok((at, claims)) => {
+                Ok((at, reservations)) => {
                     self.settle(&key, &pod, at);
                     self.wake();
-                    outcomes.push(self.assign(key, &pod, at, claims, None));
+                    outcomes.push(self.assign(key, &pod, at, reservations, None, now));
                 }
                 Err(Room { message, nominated, victims }) => {
                     self.queue.park(&key, now);
@@ -449,8 +466,8 @@ impl Scheduler {
         self.profiles.iter().position(|(profile, _)| profile.name == pod.scheduler)
     }
 
-    /// What the filters check for a pod, and its claims without a volume. Errors: why no node is possible now.
-    fn request_of(&mut self, pod: &Pod) -> Result<(Request, Vec<Str>), String> {
+    /// What the filters check for a pod. Errors: why no node is possible now.
+    fn request_of(&mut self, pod: &Pod) -> Result<Request, String> {
         let State { profile, nodes, relations, volumes } = &mut self.state;
         let mut request = Request {
             profile: self.profiles.iter().position(|(each, _)| Arc::ptr_eq(each, profile)).unwrap_or(0),
@@ -462,13 +479,14 @@ impl Scheduler {
             ..Request::default()
         };
         if pod.claims.is_empty() {
-            return Ok((request, Vec::new()));
+            return Ok(request);
         }
-        let needs = volumes.needs(pod).map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
+        let needs = volumes.needs(pod, profile.has(Plugin::VolumeZone));
+        let needs = needs.map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
         let demands = Demands { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
         request.demands = Arc::new(demands);
-        (request.attaches, request.exclusive) = (needs.attaches, needs.exclusive);
-        Ok((request, needs.unbound))
+        (request.attaches, request.exclusive, request.unbound) = (needs.attaches, needs.exclusive, needs.unbound);
+        Ok(request)
     }
 
     /// The pod is on the node from now on.

@@ -212,6 +212,9 @@ fn note(
     outcome: Outcome,
 ) -> bool {
     let at = |namespace: &Str, name: &Str| position.get(&(namespace.clone(), name.clone())).copied();
+    if let Outcome::Chosen(choice) = &outcome {
+        scheduler.keep_volumes(&choice.assignment);
+    }
     match outcome {
         Outcome::Assigned(assignment) | Outcome::Chosen(Choice { assignment, .. }) => {
             if let Some(index) = at(&assignment.namespace, &assignment.name) {
@@ -227,6 +230,7 @@ fn note(
             let reason = format!("evicted for {}/{}", why.namespace, why.name);
             evict(scheduler, position, decisions, why.victims, &reason)
         }
+        Outcome::Failed(_) => false, // no pod waits for volumes here
         Outcome::Released(Release { pods, message }) => evict(scheduler, position, decisions, pods, &message),
     }
 }

@@ -34,6 +34,8 @@ pub struct Request {
     pub attaches: Vec<Attachment>,
     /// Claims that no other pod may use.
     pub exclusive: Vec<ClaimName>,
+    /// Claims that get their volumes together with the node.
+    pub unbound: Vec<ClaimName>,
     pub opinions: Option<Arc<[Opinion]>>,
 }
 
@@ -41,7 +43,7 @@ impl Request {
     /// Its volumes or the opinions of plugins matter, which are not those of its class. So the result is not valid for
     /// the class.
     pub fn is_special(&self) -> bool {
-        !self.attaches.is_empty() || !self.exclusive.is_empty() || self.opinions.is_some()
+        !self.attaches.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
     }
 
     /// The plugin that refuses a node.

@@ -3,38 +3,62 @@
 //! ```text
 //!   claim bound                          the nodes of its volume
 //!   not bound, class binds at once       no node: the pod waits until the claim is bound
-//!   not bound, class waits for a pod     the nodes of a free volume, or the allowed topologies if the class creates volumes; the chosen
-//!                                        node is written to the claim, and the pod is bound once the claim is
+//!   not bound, class waits for a pod     the nodes that have a free volume for it, or where its class can create one
+//!                                        (`matching.rs`). The choice is reserved and written, and the pod is bound once
+//!                                        the claim is (`reservation.rs`)
 //! ```
 //! Source: kube-scheduler's plugins VolumeBinding, VolumeRestrictions, VolumeZone and NodeVolumeLimits.
 
-use knarr_pod::{Requirement, Term};
-use knarr_value::{LabelSelector, Quantity, Str, Value};
+mod index;
+mod matching;
+mod objects;
+mod reservation;
 
-use crate::HashMap;
+use std::collections::BTreeSet;
+
+use knarr_pod::Term;
+use knarr_value::{Str, Value};
+
 use crate::attachments::{Attachment, Attachments, ClaimName};
-use crate::plugins::volume_zone;
-use crate::pod::Pod;
+use crate::pod::{Pod, PodClaim};
+use crate::{HashMap, HashSet};
+use index::Index;
+use objects::{Capacity, Claim, Class, Volume};
+pub use objects::{Identity, SELECTED_NODE};
+pub use reservation::Reservation;
 
-/// The annotations of a claim before and after it has a chosen node.
-pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 const ONE_POD: &str = "ReadWriteOncePod";
 
-/// The nodes that can access one volume: those that match a term.
+/// The nodes that can access the volume of a bound claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Reach {
-    pub terms: Vec<Term>,
-    /// The volume exists; otherwise it is a candidate for the claim.
-    pub bound: bool,
+pub enum Reach {
+    /// Those that match a term.
+    Terms(Vec<Term>),
+    /// None, because the volume does not exist.
+    Missing,
+}
+
+/// A node, as far as volumes depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Host<'a> {
+    pub name: &'a Str,
+    /// Sorted by key.
+    pub labels: &'a [(Str, Str)],
+}
+
+impl Host<'_> {
+    /// Whether the node matches one of the terms. None: every node does.
+    pub fn matches(&self, terms: Option<&[Term]>) -> bool {
+        terms.is_none_or(|terms| terms.iter().any(|term| term.matches(self.name, self.labels)))
+    }
 }
 
 /// The requirements of a pod's claims on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     pub reaches: Vec<Reach>,
-    /// Claims without a volume, which are bound after a node has been chosen.
-    pub unbound: Vec<Str>,
+    /// Claims that get their volumes together with the node, in the order in which they choose.
+    pub unbound: Vec<ClaimName>,
     /// The zones and regions of the volumes: (label, values).
     pub zones: Vec<(Str, Vec<Str>)>,
     /// The volumes that must be attached to the node.
@@ -43,199 +67,154 @@ pub struct Needs {
     pub exclusive: Vec<ClaimName>,
 }
 
-#[derive(Clone, Debug)]
-struct Claim {
-    volume: Str,
-    bound: bool,
-    deleting: bool,
-    chosen: Str,
-    class: Str,
-    modes: Vec<Str>,
-    storage: Quantity,
-    selector: Option<LabelSelector>,
-}
-
-#[derive(Clone, Debug)]
-struct Volume {
-    /// None: every node can access it.
-    terms: Option<Vec<Term>>,
-    free: bool,
-    class: Str,
-    modes: Vec<Str>,
-    storage: Quantity,
-    labels: Value,
-    zones: Vec<(Str, Vec<Str>)>,
-    attachment: Option<Attachment>,
-}
-
-#[derive(Clone, Debug)]
-struct Class {
-    waits: bool,
-    provisioner: Str,
-    /// Where it can create volumes; empty: everywhere.
-    topologies: Vec<Term>,
-}
-
 /// All known storage objects.
 #[derive(Clone, Debug, Default)]
 pub struct Volumes {
     claims: HashMap<ClaimName, Claim>,
     volumes: HashMap<Str, Volume>,
+    /// The volumes that any claim may take.
+    free: Index,
+    /// The volumes that name a claim, or are reserved for it.
+    held: HashMap<ClaimName, BTreeSet<Str>>,
     classes: HashMap<Str, Class>,
+    /// The CSI drivers that publish their capacity.
+    publishing: HashSet<Str>,
+    /// CSIStorageCapacities by `namespace/name`.
+    capacities: HashMap<Str, Capacity>,
+    room: Index,
     pub attachments: Attachments,
-}
-
-fn texts(object: &Value, path: &[&str]) -> Vec<Str> {
-    let list = object.path(path).and_then(Value::as_list).unwrap_or_default();
-    list.iter().filter_map(Value::as_str).map(Str::from).collect()
-}
-
-fn items<'v>(object: &'v Value, field: &str) -> &'v [Value] {
-    object.get(field).and_then(Value::as_list).unwrap_or_default()
-}
-
-fn topology(term: &Value) -> Term {
-    let requirement = |each: &Value| Requirement {
-        key: each.str_at(&["key"]).into(),
-        operator: "In".into(),
-        values: texts(each, &["values"]),
-    };
-    Term { labels: items(term, "matchLabelExpressions").iter().map(requirement).collect(), fields: Vec::new() }
-}
-
-fn storage(object: &Value, path: &[&str]) -> Quantity {
-    Quantity::parse(object.str_at(path)).unwrap_or_else(|_| Quantity::new(0))
-}
-
-fn given(object: &Value, path: &[&str]) -> bool {
-    object.path(path).is_some_and(|value| !value.is_null())
 }
 
 impl Volumes {
     /// The current state of a PersistentVolumeClaim; None: it is deleted.
     pub fn put_claim(&mut self, namespace: &str, name: &str, object: Option<&Value>) {
         let key = (Str::from(namespace), Str::from(name));
-        let Some(object) = object else {
-            self.claims.remove(&key);
-            return;
-        };
-        let text = |path: &[&str]| Str::from(object.str_at(path));
-        let claim = Claim {
-            volume: text(&["spec", "volumeName"]),
-            bound: object.str_at(&["status", "phase"]) == "Bound",
-            deleting: given(object, &["metadata", "deletionTimestamp"]),
-            chosen: text(&["metadata", "annotations", SELECTED_NODE]),
-            class: text(&["spec", "storageClassName"]),
-            modes: texts(object, &["spec", "accessModes"]),
-            storage: storage(object, &["spec", "resources", "requests", "storage"]),
-            selector: object
-                .path(&["spec", "selector"])
-                .filter(|selector| !selector.is_null())
-                .and_then(|selector| LabelSelector::from_value(selector).ok()),
-        };
+        let before = self.claims.remove(&key);
+        let Some(mut claim) = object.map(|object| Claim::of(name, object)) else { return };
+        claim.assumed = before.filter(|before| before.id.is_unchanged(&claim.id)).and_then(|before| before.assumed);
         self.claims.insert(key, claim);
     }
 
     /// The current state of a PersistentVolume; None: it is deleted.
     pub fn put_volume(&mut self, name: &str, object: Option<&Value>) {
-        let Some(object) = object else {
-            self.volumes.remove(name);
-            return;
-        };
-        let terms = object.path(&["spec", "nodeAffinity", "required", "nodeSelectorTerms"]).and_then(Value::as_list);
-        let volume = Volume {
-            terms: terms.map(|terms| terms.iter().map(Term::of).collect()),
-            free: object.str_at(&["status", "phase"]) == "Available" && !given(object, &["spec", "claimRef"]),
-            class: Str::from(object.str_at(&["spec", "storageClassName"])),
-            modes: texts(object, &["spec", "accessModes"]),
-            storage: storage(object, &["spec", "capacity", "storage"]),
-            zones: object.path(&["metadata", "labels"]).map(volume_zone::zones).unwrap_or_default(),
-            labels: object.path(&["metadata", "labels"]).cloned().unwrap_or_default(),
-            attachment: object
-                .path(&["spec", "csi"])
-                .filter(|source| !source.is_null())
-                .map(|source| (Str::from(source.str_at(&["driver"])), Str::from(source.str_at(&["volumeHandle"])))),
-        };
-        self.volumes.insert(Str::from(name), volume);
+        let before = self.take_volume(name);
+        let Some(mut volume) = object.map(|object| Volume::of(name, object)) else { return };
+        volume.assumed = before.filter(|before| before.id.is_unchanged(&volume.id)).and_then(|before| before.assumed);
+        self.add_volume(volume);
+    }
+
+    fn add_volume(&mut self, volume: Volume) {
+        let name = volume.id.name.clone();
+        if let Some(holder) = volume.holder() {
+            self.held.entry(holder.claim.clone()).or_default().insert(name.clone());
+        } else if volume.available {
+            self.free.insert(&volume.class, volume.terms.as_deref(), &(volume.storage, name.clone()));
+        }
+        self.volumes.insert(name, volume);
+    }
+
+    fn take_volume(&mut self, name: &str) -> Option<Volume> {
+        let (name, volume) = self.volumes.remove_entry(name)?;
+        match volume.holder() {
+            Some(holder) => {
+                if self.held.get_mut(&holder.claim).is_some_and(|names| names.remove(&name) && names.is_empty()) {
+                    self.held.remove(&holder.claim);
+                }
+            }
+            None => self.free.remove(&volume.class, volume.terms.as_deref(), &(volume.storage, name)),
+        }
+        Some(volume)
     }
 
     /// The current state of a StorageClass; None: it is deleted.
     pub fn put_class(&mut self, name: &str, object: Option<&Value>) {
-        let Some(object) = object else {
-            self.classes.remove(name);
-            return;
+        match object {
+            Some(object) => self.classes.insert(Str::from(name), Class::of(object)),
+            None => self.classes.remove(name),
         };
-        let class = Class {
-            waits: object.str_at(&["volumeBindingMode"]) == "WaitForFirstConsumer",
-            provisioner: Str::from(object.str_at(&["provisioner"])),
-            topologies: items(object, "allowedTopologies").iter().map(topology).collect(),
-        };
-        self.classes.insert(Str::from(name), class);
     }
 
-    /// The requirements of the pod's claims on its node. Errors: why no node is suitable now, in kube-scheduler's
-    /// words.
-    pub fn needs(&self, pod: &Pod) -> Result<Needs, String> {
+    /// The current state of a CSIDriver; None: it is deleted. Returns whether more volumes can be created now.
+    pub fn put_driver(&mut self, name: &str, object: Option<&Value>) -> bool {
+        if object.and_then(|object| object.path(&["spec", "storageCapacity"])?.as_bool()) == Some(true) {
+            self.publishing.insert(Str::from(name));
+            return false;
+        }
+        self.publishing.remove(name)
+    }
+
+    /// The current state of a CSIStorageCapacity; None: it is deleted. Returns whether more volumes can be created now.
+    pub fn put_capacity(&mut self, namespace: &str, name: &str, object: Option<&Value>) -> bool {
+        let key = Str::from(format!("{namespace}/{name}"));
+        let before = self.capacities.remove(&key);
+        if let Some(Capacity { class, terms, limit }) = &before {
+            self.room.remove(class, terms.as_deref(), &(*limit, key.clone()));
+        }
+        let Some(now) = object.and_then(Capacity::of) else { return false };
+        self.room.insert(&now.class, now.terms.as_deref(), &(now.limit, key.clone()));
+        let grew = before.is_none_or(|was| was.limit < now.limit || was.class != now.class || was.terms != now.terms);
+        self.capacities.insert(key, now);
+        grew
+    }
+
+    /// The requirements of the pod's claims on its node. zoned: the plugin VolumeZone is enabled. Errors: why no node is
+    /// suitable now, in kube-scheduler's words.
+    pub fn needs(&self, pod: &Pod, zoned: bool) -> Result<Needs, String> {
+        let claims = self.usable_claims(pod)?;
+        let waits = |claim: &Claim| claim.volume.is_empty() && self.classes.get(&claim.class).is_some_and(|c| c.waits);
+        if claims.iter().any(|claim| !claim.bound && !waits(claim)) {
+            return Err("pod has unbound immediate PersistentVolumeClaims".into());
+        }
         let mut needs = Needs::default();
-        for name in &pod.claims {
-            let claim = self.claims.get(&(pod.namespace.clone(), name.clone()));
-            let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
-            if claim.deleting {
-                return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
-            }
+        for (used, claim) in pod.claims.iter().zip(claims) {
+            let key = (pod.namespace.clone(), used.name.clone());
             if claim.modes.iter().any(|mode| mode == ONE_POD) {
-                needs.exclusive.push((pod.namespace.clone(), name.clone()));
+                needs.exclusive.push(key.clone());
             }
-            needs.attaches.extend(self.attachment(&(pod.namespace.clone(), name.clone())));
-            if claim.bound {
-                let volume = self.volumes.get(&claim.volume).ok_or_else(|| {
-                    format!("PersistentVolumeClaim {name:?} bound to non-existent PersistentVolume {:?}", claim.volume)
-                })?;
-                needs.reaches.extend(volume.terms.clone().map(|terms| Reach { terms, bound: true }));
+            needs.attaches.extend(self.attachment(&key));
+            if !claim.bound {
+                needs.unbound.push(key);
+            } else if let Some(volume) = self.volumes.get(&claim.volume) {
+                needs.reaches.extend(volume.terms.clone().map(Reach::Terms));
                 needs.zones.extend(volume.zones.iter().cloned());
-                continue;
-            }
-            let class = self.classes.get(&claim.class).filter(|class| class.waits && claim.volume.is_empty());
-            let class = class.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
-            needs.unbound.push(name.clone());
-            if !claim.chosen.is_empty() {
-                needs.reaches.push(Reach { terms: vec![Term::named(&claim.chosen)], bound: false });
-            } else if class.provisioner == NO_PROVISIONER {
-                needs.reaches.extend(self.candidates(claim).map(|terms| Reach { terms, bound: false }));
-            } else if !class.topologies.is_empty() {
-                let terms = self.candidates(claim).map(|free| [free, class.topologies.clone()].concat());
-                needs.reaches.extend(terms.map(|terms| Reach { terms, bound: false }));
+            } else if zoned && !used.ephemeral {
+                return Err(format!("persistentvolume {:?} not found", claim.volume));
+            } else {
+                needs.reaches.push(Reach::Missing);
             }
         }
+        // Claims that have a node exclude the most. Then small ones are first, as in kube-scheduler.
+        let rank = |claim: &Claim| (self.selected_node(claim).is_none(), claim.size());
+        needs.unbound.sort_by_key(|key| self.claims.get(key).map(rank));
         Ok(needs)
     }
 
-    /// The nodes of the volumes that a claim could get; None: at least one is available everywhere.
-    fn candidates(&self, claim: &Claim) -> Option<Vec<Term>> {
-        let mut found = Vec::new();
-        let fit = self.volumes.values().filter(|volume| {
-            volume.free
-                && volume.class == claim.class
-                && volume.storage >= claim.storage
-                && claim.modes.iter().all(|mode| volume.modes.contains(mode))
-                && claim.selector.as_ref().is_none_or(|selector| selector.matches(&volume.labels))
-        });
-        for volume in fit {
-            found.extend(volume.terms.clone()?);
+    /// The pod's claims, in its order. Errors: why it cannot use one of them.
+    fn usable_claims(&self, pod: &Pod) -> Result<Vec<&Claim>, String> {
+        let find = |used: &PodClaim| self.claims.get(&(pod.namespace.clone(), used.name.clone()));
+        if let Some(used) = pod.claims.iter().find(|used| !used.ephemeral && find(used).is_none()) {
+            return Err(format!("persistentvolumeclaim {:?} not found", used.name));
         }
-        found.sort();
-        Some(found)
-    }
-
-    /// Whether the claim is bound to its volume.
-    pub fn is_bound(&self, namespace: &Str, name: &Str) -> bool {
-        self.claims.get(&(namespace.clone(), name.clone())).is_some_and(|claim| claim.bound)
-    }
-
-    /// Whether the claim waits for a volume on its chosen node. If a provisioner cannot create one there, it removes
-    /// the choice.
-    pub fn is_told(&self, namespace: &Str, name: &Str, node: &str) -> bool {
-        self.claims.get(&(namespace.clone(), name.clone())).is_some_and(|claim| claim.bound || claim.chosen == node)
+        let usable = |used: &PodClaim| {
+            let (name, namespace) = (&used.name, &pod.namespace);
+            let Some(claim) = find(used) else {
+                return Err(format!(
+                    "waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"
+                ));
+            };
+            if let Some(why) = claim.defect() {
+                return Err(why);
+            }
+            // A claim without a uid was written by hand for a snapshot, and cannot name its owner.
+            if used.ephemeral && !claim.id.uid.is_empty() && claim.controller != pod.uid {
+                let pod = &pod.name;
+                return Err(format!(
+                    "PVC {namespace}/{name} was not created for pod {namespace}/{pod} (pod is not owner)"
+                ));
+            }
+            Ok(claim)
+        };
+        pod.claims.iter().map(usable).collect()
     }
 
     /// Driver and name of a claim's volume, if it has to be attached. A volume that does not exist yet counts for the

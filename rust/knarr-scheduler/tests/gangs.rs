@@ -183,7 +183,7 @@ impl World {
                     }
                 }
                 Outcome::Unschedulable(_) => {}
-                Outcome::Chosen(choice) => panic!("{choice:?}"),
+                other => panic!("{other:?}"),
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Goal: pods with claims run where their volumes are. If there is no volume yet, a node is chosen before the volume is
-//! created. Method: claims, volumes and classes as values.
+//! Goal: pods run where their volumes are, within the zones, limits and access modes. `volume_binding.rs` tests how
+//! volumes are chosen. Method: claims, volumes and classes as values.
 
 #![allow(clippy::expect_used)]
 
@@ -11,7 +11,7 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("test JSON").value
 }
 
-/// Two nodes, a class that waits for pods and makes volumes, one that only waits, and one that binds at once.
+/// Two nodes, a class that waits for pods, and one that binds at once.
 fn scheduler() -> Scheduler {
     let mut made = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
     for name in ["a", "b"] {
@@ -19,22 +19,19 @@ fn scheduler() -> Scheduler {
             r#"{{"metadata":{{"name":"{name}","labels":{{"host":"{name}"}}}},"status":{{"allocatable":{{"cpu":"4","memory":"8Gi","pods":"9"}}}}}}"#
         )));
     }
-    for (name, provisioner, binding) in [
-        ("makes", "x/y", "WaitForFirstConsumer"),
-        ("waits", "kubernetes.io/no-provisioner", "WaitForFirstConsumer"),
-        ("now", "x/y", "Immediate"),
-    ] {
+    for (name, provisioner, binding) in
+        [("waits", "kubernetes.io/no-provisioner", "WaitForFirstConsumer"), ("now", "x/y", "Immediate")]
+    {
         let class = value(&format!(r#"{{"provisioner":"{provisioner}","volumeBindingMode":"{binding}"}}"#));
         made.change_volumes(|known| known.put_class(name, Some(&class)));
     }
     made
 }
 
-fn claim(scheduler: &mut Scheduler, name: &str, class: &str, chosen: &str, volume: &str, mode: &str) {
+fn claim(scheduler: &mut Scheduler, name: &str, class: &str, volume: &str, mode: &str) {
     let phase = if volume.is_empty() { "Pending" } else { "Bound" };
     let object = value(&format!(
-        r#"{{"metadata":{{"annotations":{{"volume.kubernetes.io/selected-node":"{chosen}"}}}},
-            "spec":{{"storageClassName":"{class}","volumeName":"{volume}","accessModes":["{mode}"],
+        r#"{{"spec":{{"storageClassName":"{class}","volumeName":"{volume}","accessModes":["{mode}"],
             "resources":{{"requests":{{"storage":"1Gi"}}}}}},"status":{{"phase":"{phase}"}}}}"#
     ));
     scheduler.change_volumes(|known| known.put_claim("ns", name, Some(&object)));
@@ -61,14 +58,15 @@ fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
     let outcomes = scheduler.schedule(Instant(at * 600_000_000_000), 10);
     let shown = outcomes.into_iter().map(|outcome| match outcome {
         Outcome::Assigned(to) => format!("{} on {}", to.name, to.node),
-        Outcome::Chosen(Choice { assignment, claims }) => {
+        Outcome::Chosen(Choice { assignment, reservations }) => {
+            let claims: Vec<&str> = reservations.iter().map(|each| each.claim.name.as_str()).collect();
             format!("{} chose {} for {}", assignment.name, assignment.node, claims.join(","))
         }
         Outcome::Unschedulable(why) => {
             let reason = why.message.split(" no new claims").next().unwrap_or_default();
             format!("{}: {reason}", why.name)
         }
-        other @ Outcome::Released(_) => panic!("{other:?}"),
+        other => panic!("{other:?}"),
     });
     shown.collect()
 }
@@ -79,55 +77,24 @@ fn a_pod_goes_where_its_volume_is() {
     pod(&mut scheduler, "p", "c");
     let missing = r#"p: 0/2 nodes are available: persistentvolumeclaim "c" not found."#;
     assert_eq!(round(&mut scheduler, 1), [missing]);
-    claim(&mut scheduler, "c", "now", "", "", "ReadWriteOnce");
+    claim(&mut scheduler, "c", "now", "", "ReadWriteOnce");
     let unbound = "p: 0/2 nodes are available: pod has unbound immediate PersistentVolumeClaims.";
     assert_eq!(round(&mut scheduler, 2), [unbound]);
     volume(&mut scheduler, "v", "b", "Bound");
-    claim(&mut scheduler, "c", "now", "", "v", "ReadWriteOnce");
+    claim(&mut scheduler, "c", "now", "v", "ReadWriteOnce");
     assert_eq!(round(&mut scheduler, 3), ["p on b"]);
-}
-
-#[test]
-fn a_node_is_chosen_before_the_volume_is_there() {
-    let mut scheduler = scheduler();
-    claim(&mut scheduler, "c", "waits", "", "", "ReadWriteOnce");
-    pod(&mut scheduler, "p", "c");
-    let none = "p: 0/2 nodes are available: 2 node(s) didn't find available persistent volumes to bind.";
-    assert_eq!(round(&mut scheduler, 1), [none]);
-    volume(&mut scheduler, "v", "a", "Available");
-    assert_eq!(round(&mut scheduler, 2), ["p chose a for c"]);
-    assert_eq!(round(&mut scheduler, 3), [""; 0], "it waits for the claim");
-    claim(&mut scheduler, "c", "waits", "a", "", "ReadWriteOnce");
-    assert_eq!(round(&mut scheduler, 4), [""; 0]);
-    claim(&mut scheduler, "c", "waits", "a", "v", "ReadWriteOnce");
-    assert_eq!(round(&mut scheduler, 5), ["p on a"]);
-}
-
-#[test]
-fn a_provisioner_may_take_the_choice_back() {
-    let mut scheduler = scheduler();
-    claim(&mut scheduler, "c", "makes", "", "", "ReadWriteOnce");
-    pod(&mut scheduler, "p", "c");
-    let first = round(&mut scheduler, 1);
-    let node = first[0].split(' ').nth(2).expect("a node").to_owned();
-    claim(&mut scheduler, "c", "makes", &node, "", "ReadWriteOnce");
-    assert_eq!(round(&mut scheduler, 2), [""; 0]);
-    claim(&mut scheduler, "c", "makes", "", "", "ReadWriteOnce");
-    round(&mut scheduler, 3);
-    let again = round(&mut scheduler, 4);
-    assert!(scheduler.waiting() == 0 && (again.is_empty() || again[0].starts_with("p chose")), "{again:?}");
 }
 
 #[test]
 fn a_claim_for_one_pod_has_one() {
     let mut scheduler = scheduler();
-    claim(&mut scheduler, "c", "now", "", "v", "ReadWriteOncePod");
+    claim(&mut scheduler, "c", "now", "v", "ReadWriteOncePod");
     volume(&mut scheduler, "v", "a", "Bound");
     pod(&mut scheduler, "p", "c");
     pod(&mut scheduler, "q", "c");
     let taken = "q: 0/2 nodes are available: 2 node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod.";
     assert_eq!(round(&mut scheduler, 1), ["p on a", taken]);
-    claim(&mut scheduler, "d", "now", "", "w", "ReadWriteOncePod");
+    claim(&mut scheduler, "d", "now", "w", "ReadWriteOncePod");
     volume(&mut scheduler, "w", "a", "Bound");
     pod(&mut scheduler, "r", "d");
     assert_eq!(round(&mut scheduler, 2), [taken, "r on a"], "the same requirements, but another claim");
@@ -167,7 +134,7 @@ fn a_driver_attaches_only_so_many_volumes() {
                 "status":{{"phase":"Bound"}}}}"#
         ));
         scheduler.change_volumes(|known| known.put_volume(name, Some(&object)));
-        claim(&mut scheduler, name, "now", "", name, "ReadWriteMany");
+        claim(&mut scheduler, name, "now", name, "ReadWriteMany");
     }
     let limits = |count: u32| {
         value(&format!(r#"{{"spec":{{"drivers":[{{"name":"x/y","allocatable":{{"count":{count}}}}}]}}}}"#))
@@ -198,12 +165,14 @@ fn a_volume_stays_in_its_zone() {
         ))
     };
     scheduler.change_volumes(|known| known.put_volume("v", Some(&labelled("w__y"))));
-    claim(&mut scheduler, "c", "now", "", "v", "ReadWriteMany");
+    claim(&mut scheduler, "c", "now", "v", "ReadWriteMany");
     pod(&mut scheduler, "p", "c");
     assert_eq!(round(&mut scheduler, 1), ["p on b"]);
     scheduler.change_volumes(|known| known.put_volume("v", Some(&labelled("w"))));
     pod(&mut scheduler, "q", "c");
     assert_eq!(round(&mut scheduler, 2), ["q: 0/2 nodes are available: 2 node(s) had no available volume zone."]);
+    scheduler.change_volumes(|known| known.put_volume("v", Some(&labelled("w__"))));
+    assert!(round(&mut scheduler, 3)[0].starts_with("q on "), "a malformed label is ignored");
 }
 
 #[test]
@@ -218,7 +187,7 @@ fn a_volume_is_created_only_in_the_allowed_topologies() {
         if free_volume {
             volume(&mut scheduler, "v", "b", "Available");
         }
-        claim(&mut scheduler, "c", "waits", "", "", "ReadWriteOnce");
+        claim(&mut scheduler, "c", "waits", "", "ReadWriteOnce");
         pod(&mut scheduler, "p", "c");
         round(&mut scheduler, 1).remove(0)
     };

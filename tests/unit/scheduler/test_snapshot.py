@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 import pytest
 from knarr import Cluster
+from knarr.client.errors import Forbidden
 from knarr.scheduler import Plugin, Snapshot
 from knarr.sdk.objects import InputError
 from polling import eventually
@@ -228,6 +229,62 @@ def test_a_gang_is_placed_together_or_not_at_all() -> None:
     snapshot = Snapshot([node("a", 1), node("b", 1), node("c", 1)])
     plan = snapshot.decide([pod("a0", group="a"), pod("b0", group="b"), pod("a1", group="a"), pod("b1", group="b")])
     assert sorted(plan.reasons) in ([0, 2], [1, 3])
+
+
+def local_storage(nodes: str, claims: str) -> list[dict[str, Any]]:
+    """A disk on each of these nodes, and claims for such disks. Each letter is a name."""
+    spec = {"storageClassName": "local", "accessModes": ["ReadWriteOnce"]}
+    waits = {"provisioner": "kubernetes.io/no-provisioner", "volumeBindingMode": "WaitForFirstConsumer"}
+    objects: list[dict[str, Any]] = [
+        {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"}, **waits}
+    ]
+    for name in nodes:
+        term = {"matchExpressions": [{"key": "host", "operator": "In", "values": [name]}]}
+        disk = {**spec, "capacity": {"storage": "1Gi"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
+        volume = {"metadata": {"name": name}, "spec": disk, "status": {"phase": "Available"}}
+        objects.append({"apiVersion": "v1", "kind": "PersistentVolume", **volume})
+    for name in claims:
+        claim = {"metadata": {"name": name}, "spec": {**spec, "resources": {"requests": {"storage": "1Gi"}}}}
+        objects.append({"apiVersion": "v1", "kind": "PersistentVolumeClaim", **claim})
+    return objects
+
+
+def test_a_claim_keeps_its_volume_in_later_decisions_but_not_after_whatif() -> None:
+    def user(claim: str) -> dict[str, Any]:
+        return pod(claim, volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": claim}}])
+
+    snapshot = Snapshot([*(node(name, host=name) for name in "abc"), *local_storage("ab", claims="xyz")])
+    assert set(snapshot.whatif(add=[user("y"), user("z")])) == {"a", "b"}
+    [first] = snapshot.decide([user("x")])
+    second, third = snapshot.decide([user("y"), user("z")])
+    assert ({first, second}, third) == ({"a", "b"}, None)
+    assert snapshot.explain("y").nodes[first].reasons == ["node(s) didn't find available persistent volumes to bind"]
+    assert list(snapshot.whatif(drain=[first])) == [None, None], "the volume of x is on that node"
+    assert list(snapshot.whatif(add=local_storage("c", claims=""))) == ["c"]
+
+
+@pytest.mark.parametrize("hidden", ["csidrivers", "csistoragecapacities"])
+def test_a_user_who_may_not_list_storage_capacity_gets_a_snapshot_without_it(hidden: str) -> None:
+    group = {"apiVersion": "storage.k8s.io/v1", "metadata": {"name": "local"}}
+    waits = {"provisioner": "local", "volumeBindingMode": "WaitForFirstConsumer"}
+    objects = {
+        "nodes": [node("a")],
+        "storageclasses": [{**group, "kind": "StorageClass", **waits}],
+        "persistentvolumeclaims": local_storage("", claims="x")[1:],
+        "csidrivers": [{**group, "kind": "CSIDriver", "spec": {"storageCapacity": True}}],
+    }
+    user = pod("p", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": "x"}}])
+
+    class Restricted:
+        def list(self, kind: str, _namespace: str) -> Any:
+            if kind.startswith(hidden):
+                raise Forbidden(403, "Forbidden", "no")
+            return objects.get(kind.partition(".")[0], [])
+
+    everything = Snapshot([item for items in objects.values() for item in items])
+    assert "did not have enough free storage" in everything.decide([user]).reasons[0]
+    with pytest.warns(UserWarning, match=f"you may not list {hidden}"):
+        assert list(Snapshot.of_cluster(Restricted()).decide([user])) == ["a"]
 
 
 class Picky(Plugin):

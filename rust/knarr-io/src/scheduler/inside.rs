@@ -56,7 +56,8 @@ impl SchedulerThread {
         let registry = machinery.registry();
         let kind = |plural| registry.stored("", plural).cloned().ok_or(MissingKind(plural));
         kind("nodes")?;
-        let (pods, events, claims) = (kind("pods")?, kind("events")?, kind("persistentvolumeclaims").ok());
+        let (pods, events) = (kind("pods")?, kind("events")?);
+        let (claims, volumes) = (kind("persistentvolumeclaims").ok(), kind("persistentvolumes").ok());
         let served = SUBJECTS.iter().filter_map(|(subject, group, plural, _)| {
             let kind = registry.stored(group, plural)?;
             Some((*subject, kind.clone()))
@@ -74,7 +75,7 @@ impl SchedulerThread {
                 standing = store.standing_after(standing).await;
             }
         });
-        let inside = Inside { machinery, api, bind, user, feed, pods, events, claims, following };
+        let inside = Inside { machinery, api, bind, user, feed, pods, events, claims, volumes, following };
         Ok(Self::drive(Arc::new(inside), Setup { clock, rng, runtime, options }))
     }
 }
@@ -88,6 +89,7 @@ struct Inside {
     pods: Arc<KindEntry>,
     events: Arc<KindEntry>,
     claims: Option<Arc<KindEntry>>,
+    volumes: Option<Arc<KindEntry>>,
     /// Wakes the scheduler when another member becomes the leader.
     following: tokio::task::JoinHandle<()>,
 }
@@ -260,6 +262,10 @@ impl Inside {
             Write::Event { namespace, event } => {
                 let name = Str::default();
                 (request(Verb::Create, &self.events, namespace, name, "", Some(event), "application/json"), 201)
+            }
+            Write::Volume { name, patch } => {
+                let of = "application/merge-patch+json";
+                (request(Verb::Patch, self.volumes.as_ref()?, Str::default(), name, "", Some(patch), of), 200)
             }
             Write::Claim { namespace, name, patch } => {
                 let of = "application/merge-patch+json";

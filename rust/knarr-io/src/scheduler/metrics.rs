@@ -97,7 +97,7 @@ impl Recorder {
                     self.metrics.attempts.with(["unschedulable", profile], |histogram| histogram.observe(seconds));
                     (namespace, name, uid)
                 }
-                Outcome::Released(_) => continue,
+                Outcome::Released(_) | Outcome::Failed(_) => continue,
             };
             let new = || Attempts { uid: uid.clone(), profile: profile.clone(), count: 0, first: began, last: began };
             let attempts = self.pods.entry((namespace.clone(), name.clone())).or_insert_with(new);

@@ -8,6 +8,7 @@ use crate::profile::{Fit, Profile};
 
 const PERCENT: &str = "not in valid range [0, 100]";
 const ABSOLUTE: &str = "not in valid range [0, inf)";
+const TIMEOUT: &str = "invalid BindTimeoutSeconds, should not be a negative value";
 const POSITIVE: &str = "not in valid range (0, inf)";
 
 /// One item of `pluginConfig`.
@@ -32,6 +33,13 @@ pub fn read(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
             for field in args.fields(&with_type(&["scoringStrategy"]), problems) {
                 if field.is("scoringStrategy") {
                     profile.fit = fit(&field, problems);
+                }
+            }
+        }
+        "VolumeBinding" => {
+            for field in args.fields(&with_type(&["bindTimeoutSeconds"]), problems) {
+                if field.is("bindTimeoutSeconds") {
+                    profile.bind_timeout_seconds = field.number(0, i64::from(i32::MAX), TIMEOUT, problems) as u64;
                 }
             }
         }

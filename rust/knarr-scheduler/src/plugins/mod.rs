@@ -46,7 +46,9 @@ pub enum Reason {
     ClaimInUse,
     TooManyVolumes,
     VolumeElsewhere,
+    VolumeMissing,
     NoVolume,
+    NoStorage,
     VolumeZone,
     NoTopology,
     Skewed,
@@ -76,6 +78,8 @@ impl std::fmt::Display for Reason {
             Reason::TooManyVolumes => "node(s) exceed max volume count",
             Reason::VolumeElsewhere => "node(s) didn't match PersistentVolume's node affinity",
             Reason::NoVolume => "node(s) didn't find available persistent volumes to bind",
+            Reason::VolumeMissing => "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)",
+            Reason::NoStorage => "node(s) did not have enough free storage",
             Reason::VolumeZone => "node(s) had no available volume zone",
             Reason::NoTopology => "node(s) didn't match pod topology spread constraints (missing required label)",
             Reason::Skewed => "node(s) didn't match pod topology spread constraints",
@@ -140,6 +144,7 @@ pub fn load_filter(state: &State, at: Ordinal, request: &Request) -> bool {
             || !profile.has(Plugin::VolumeRestrictions)
             || volume_restrictions::lacks(state, at, request).is_none())
         && (!profile.has(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
+        && volume_binding::lacks_new(state, at, request).is_none()
         && request.refusal(at).is_none()
 }
 
@@ -154,6 +159,10 @@ pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
             Plugin::VolumeRestrictions => volume_restrictions::lacks(state, at, request),
             Plugin::NodeVolumeLimits => {
                 (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
+            }
+            Plugin::VolumeBinding => {
+                let bound = volume_binding::lacks(nodes, at, demands);
+                return bound.into_iter().chain(volume_binding::lacks_new(state, at, request)).collect();
             }
             Plugin::PodTopologySpread => pod_topology_spread::lacks(relations, rules, at.index()),
             Plugin::InterPodAffinity => inter_pod_affinity::lacks(relations, rules, at.index()),

@@ -4,10 +4,22 @@
 use super::Reason;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::Demands;
+use crate::profile::Plugin;
+use crate::state::{Request, State};
+use crate::volumes::Reach;
 
-/// Why a node is not suitable.
+/// Why a node cannot access the volumes of the bound claims.
 pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
-    let (name, labels) = (&nodes.name[at.index()], &nodes.labels[at.index()]);
-    let missed = demands.volumes.iter().find(|reach| !reach.terms.iter().any(|term| term.matches(name, labels)))?;
-    Some(if missed.bound { Reason::VolumeElsewhere } else { Reason::NoVolume })
+    demands.volumes.iter().find_map(|reach| match reach {
+        Reach::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
+        Reach::Missing => Some(Reason::VolumeMissing),
+    })
+}
+
+/// Why the other claims get no volumes on a node. That changes with each reservation, so it is not kept for the class.
+pub fn lacks_new(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
+    if request.unbound.is_empty() || !state.profile.has(Plugin::VolumeBinding) {
+        return None;
+    }
+    state.volumes.choose(&request.unbound, state.nodes.host(at)).err()
 }

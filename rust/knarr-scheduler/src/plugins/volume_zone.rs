@@ -23,7 +23,9 @@ pub fn zones(labels: &Value) -> Vec<(Str, Vec<Str>)> {
     let zone = |(key, _): &(&str, &str)| {
         let value = labels.get(key)?.as_str()?;
         // Volumes that are replicated over several zones list them.
-        Some((Str::from(*key), value.split("__").map(|zone| Str::from(zone.trim())).collect()))
+        let zones: Vec<Str> = value.split("__").map(|zone| Str::from(zone.trim())).collect();
+        // A label with an empty zone is malformed, and restricts nothing.
+        zones.iter().all(|zone| !zone.is_empty()).then(|| (Str::from(*key), zones))
     };
     LABELS.iter().filter_map(zone).collect()
 }

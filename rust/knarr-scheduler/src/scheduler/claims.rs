@@ -1,22 +1,24 @@
 //! Pods that have a node, and wait there until their claims have volumes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use knarr_base::Instant;
-use knarr_value::Str;
 
 use super::gang::Together;
-use super::{Assignment, Choice, Outcome, Scheduler};
+use super::{Assignment, Choice, Failure, Outcome, Scheduler, key_of};
+use crate::attachments::ClaimName;
 use crate::gang::Name;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
 use crate::queue::Key;
+use crate::volumes::{Reservation, Volumes};
 
 #[derive(Clone)]
 pub(super) struct Binding {
     choice: Choice,
-    /// The claims contained the chosen node. If they no longer do, their volumes cannot be created there.
-    told: bool,
+    /// When it stops waiting for its volumes.
+    deadline: Instant,
     /// None: it need not wait for others.
     pub together: Option<Together>,
 }
@@ -28,68 +30,133 @@ struct Gathered {
     ready: bool,
 }
 
+impl Failure {
+    /// The pod's volumes could not be bound.
+    pub fn of_volumes(assignment: Assignment, why: &str) -> Self {
+        Failure { assignment, message: format!("running PreBind plugin \"VolumeBinding\": {why}") }
+    }
+}
+
 impl Scheduler {
-    /// The pod leaves the queue. claims: those without a volume. together: it is bound only when its gang is.
+    /// Reserves volumes for the claims that have none, so that the next pod does not count on the same ones.
+    pub(super) fn reserve_volumes(&mut self, unbound: &[ClaimName], at: Ordinal) -> Vec<Reservation> {
+        if unbound.is_empty() {
+            return Vec::new();
+        }
+        self.state.volumes.reserve(unbound, self.state.nodes.host(at))
+    }
+
+    /// The pod leaves the queue. together: it is bound only when its gang is.
     pub(super) fn assign(
         &mut self,
         key: Key,
         pod: &Pod,
         at: Ordinal,
-        claims: Vec<Str>,
+        reservations: Vec<Reservation>,
         together: Option<Together>,
+        now: Instant,
     ) -> Outcome {
         self.queue.remove(&key);
         let (namespace, name, uid) = (pod.namespace.clone(), pod.name.clone(), pod.uid.clone());
         let assignment = Assignment { namespace, name, uid, node: self.state.nodes.name[at.index()].clone() };
-        if claims.is_empty() && together.is_none() {
+        if reservations.is_empty() && together.is_none() {
             return Outcome::Assigned(assignment);
         }
-        let choice = Choice { assignment, claims };
-        self.binding.insert(key, Binding { choice: choice.clone(), told: false, together });
+        let profile = &self.profiles[self.profile_of(pod).unwrap_or(0)].0;
+        let deadline = now + Duration::from_secs(profile.bind_timeout_seconds);
+        if !reservations.is_empty() {
+            self.binding_due = Some(self.binding_due.map_or(deadline, |due| due.min(deadline)));
+        }
+        let choice = Choice { assignment, reservations };
+        self.binding.insert(key, Binding { choice: choice.clone(), deadline, together });
         Outcome::Chosen(choice)
     }
 
-    /// The pod no longer waits for volumes.
-    pub(super) fn unbind(&mut self, key: &Key) {
-        // Without it, its gang may be too small.
-        self.claims_changed |= self.binding.remove(key).is_some_and(|binding| binding.together.is_some());
+    /// Whether the pod still waits for its volumes. If a member of a gang fails, the others no longer do.
+    pub fn is_binding(&self, assignment: &Assignment) -> bool {
+        self.binding.contains_key(&key_of(&assignment.namespace, &assignment.name))
     }
 
-    /// The pods whose claims have been bound meanwhile. If a volume cannot be created on the chosen node, the pod is
-    /// tried again.
+    /// For a cluster without a binder: the pod waits no longer, and its claims keep the chosen volumes.
+    pub(crate) fn keep_volumes(&mut self, assignment: &Assignment) {
+        self.binding.remove(&key_of(&assignment.namespace, &assignment.name));
+    }
+
+    /// Ends the wait of a pod, and frees the volumes that are only reserved for it.
+    pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<Binding> {
+        let binding = self.binding.remove(key)?;
+        self.state.volumes.cancel(&binding.choice.reservations);
+        // Its gang may be too small now, and other pods with its claims may have relied on its reservations.
+        self.claims_changed = true;
+        Some(binding)
+    }
+
+    /// A change of CSI drivers or their capacities. `change` returns whether more volumes can be created. Capacities
+    /// change all the time, so only pods with claims are tried again.
+    pub fn change_capacity(&mut self, change: impl FnOnce(&mut Volumes) -> bool) {
+        self.capacity_grew |= change(&mut self.state.volumes);
+    }
+
+    pub(super) fn wake_for_capacity(&mut self) {
+        if std::mem::take(&mut self.capacity_grew) {
+            let pods = &self.pods;
+            self.queue.release_where(|key| pods.get(key).is_some_and(|entry| !entry.pod.claims.is_empty()));
+        }
+    }
+
+    /// The pods whose claims have been bound meanwhile, and those that have waited in vain and are tried again.
     pub(super) fn bound_claims(&mut self, now: Instant) -> Vec<Outcome> {
-        if !std::mem::take(&mut self.claims_changed) {
+        if !std::mem::take(&mut self.claims_changed) && self.binding_due.is_none_or(|due| now < due) {
             return Vec::new();
         }
-        let (mut bound, mut refused) = (Vec::new(), Vec::new());
-        let (volumes, gangs, gathered) = (&self.state.volumes, &self.gangs, self.gathered());
-        self.binding.retain(|_, Binding { choice: Choice { assignment, claims }, told, together }| {
+        let checked: Vec<_> = self.binding.iter().map(|(key, each)| (key, each, self.check(each, now))).collect();
+        let mut gathered: BTreeMap<&Name, Gathered> = BTreeMap::new();
+        for (_, binding, verdict) in &checked {
+            let Some(together) = &binding.together else { continue };
+            let gang = gathered.entry(&together.name).or_insert(Gathered { members: 0, ready: true });
+            gang.members += 1;
+            gang.ready &= *verdict == Ok(true);
+        }
+        let (mut outcomes, mut bound, mut refused, mut due) = (Vec::new(), Vec::new(), Vec::new(), None);
+        for (key, Binding { choice: Choice { assignment, .. }, deadline, together }, verdict) in checked {
             let with = together.as_ref().and_then(|each| Some((each, gathered.get(&each.name)?)));
-            let ready = with.is_none_or(|(_, gang)| gang.ready);
-            let enough = with.is_none_or(|(each, gang)| gang.members + gangs.bound(&each.name) >= each.min);
-            if ready && enough && claims.iter().all(|name| volumes.is_bound(&assignment.namespace, name)) {
-                bound.push(Outcome::Assigned(assignment.clone()));
-                return false;
+            let enough = with.is_none_or(|(each, gang)| gang.members + self.gangs.bound(&each.name) >= each.min);
+            match verdict {
+                Err(why) => {
+                    let why = format!("binding volumes: {why}");
+                    outcomes.push(Outcome::Failed(Failure::of_volumes(assignment.clone(), &why)));
+                    refused.push(assignment.clone());
+                }
+                Ok(_) if !enough => refused.push(assignment.clone()),
+                Ok(true) if with.is_none_or(|(_, gang)| gang.ready) => {
+                    outcomes.push(Outcome::Assigned(assignment.clone()));
+                    bound.push(key.clone());
+                }
+                Ok(true) => {}
+                Ok(false) => due = Some(due.map_or(*deadline, |due: Instant| due.min(*deadline))),
             }
-            let says = claims.iter().all(|name| volumes.is_told(&assignment.namespace, name, &assignment.node));
-            if *told && !says || !enough {
-                refused.push(assignment.clone());
+        }
+        self.binding_due = due;
+        for key in &bound {
+            self.binding.remove(key);
+        }
+        for assignment in &refused {
+            if self.is_binding(assignment) {
+                self.forget(assignment, now);
             }
-            *told |= says;
-            true
-        });
-        refused.iter().for_each(|assignment| self.forget(assignment, now));
-        bound
+        }
+        outcomes
     }
 
-    fn gathered(&self) -> BTreeMap<Name, Gathered> {
-        let mut gathered: BTreeMap<Name, Gathered> = BTreeMap::new();
-        for Binding { choice: Choice { assignment, claims }, together, .. } in self.binding.values() {
-            let Some(together) = together else { continue };
-            let gang = gathered.entry(together.name.clone()).or_insert(Gathered { members: 0, ready: true });
-            gang.members += 1;
-            gang.ready &= claims.iter().all(|name| self.state.volumes.is_bound(&assignment.namespace, name));
+    /// Whether the pod's own volumes are ready. Errors: why it cannot be bound to its node.
+    fn check(&self, binding: &Binding, now: Instant) -> Result<bool, String> {
+        let Choice { assignment: Assignment { node, .. }, reservations } = &binding.choice;
+        let at = self.state.nodes.ordinal(node);
+        let at = at.ok_or_else(|| format!("failed to get node {node:?}: node {node:?} not found"))?;
+        let ready = self.state.volumes.check(reservations, self.state.nodes.host(at))?;
+        if !ready && binding.deadline <= now {
+            return Err("context deadline exceeded".into());
         }
-        gathered
+        Ok(ready)
     }
 }

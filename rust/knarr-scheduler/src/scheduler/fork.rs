@@ -28,6 +28,8 @@ impl Scheduler {
             gangs: self.gangs.clone(),
             binding: self.binding.clone(),
             claims_changed: self.claims_changed,
+            binding_due: self.binding_due,
+            capacity_grew: self.capacity_grew,
             rng,
             start: self.start,
             openings: self.openings,

@@ -20,20 +20,20 @@
 use std::sync::Arc;
 
 use knarr_base::Instant;
-use knarr_value::Str;
 
 use super::{Assignment, Binding, Entry, Outcome, Release, Scheduler, Unschedulable, key_of};
 use crate::gang::{Gang, MIN_AVAILABLE, Name};
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
 use crate::queue::Key;
+use crate::volumes::Reservation;
 
 /// A member that got a node.
 struct Placed {
     key: Key,
     pod: Arc<Pod>,
     at: Ordinal,
-    claims: Vec<Str>,
+    reservations: Vec<Reservation>,
 }
 
 /// A gang whose members are bound together.
@@ -67,9 +67,9 @@ impl Scheduler {
             for key in std::mem::take(&mut lacking) {
                 let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) else { continue };
                 match self.find(&key, &pod) {
-                    Ok((at, claims)) => {
+                    Ok((at, reservations)) => {
                         self.settle(&key, &pod, at);
-                        placed.push(Placed { key, pod, at, claims });
+                        placed.push(Placed { key, pod, at, reservations });
                     }
                     Err(message) => {
                         why = message;
@@ -80,7 +80,8 @@ impl Scheduler {
         }
         if had + placed.len() < min {
             why = format!("pod group {group}: nodes for {} of {min} pods: {why}", had + placed.len());
-            for Placed { key, pod, at, .. } in placed {
+            for Placed { key, pod, at, reservations } in placed {
+                self.state.volumes.cancel(&reservations);
                 self.state.load(at, &pod, -1);
                 self.state.nodes.leave(at, &key);
                 if let Some(entry) = self.pods.get_mut(&key) {
@@ -99,10 +100,10 @@ impl Scheduler {
         if incomplete && !placed.is_empty() {
             self.gangs.start(&name, gang, now, true);
         }
-        let waits = incomplete && placed.iter().any(|member| !member.claims.is_empty());
-        for Placed { key, pod, at, claims } in placed {
+        let waits = incomplete && placed.iter().any(|member| !member.reservations.is_empty());
+        for Placed { key, pod, at, reservations } in placed {
             let together = waits.then(|| Together { name: name.clone(), min });
-            outcomes.push(self.assign(key, &pod, at, claims, together));
+            outcomes.push(self.assign(key, &pod, at, reservations, together, now));
         }
         self.wake();
         outcomes.extend(self.hold(&lacking, next, &why, now));
@@ -176,12 +177,12 @@ impl Scheduler {
         outcomes
     }
 
-    /// A node for one pod, without evicting others.
-    fn find(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Str>), String> {
+    /// A node and volumes for one pod, without evicting others.
+    fn find(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Reservation>), String> {
         let profile = self.profile_of(pod).ok_or_else(|| format!("no profile is named {:?}", pod.scheduler))?;
         let own = self.release(key);
         self.state.profile = self.profiles[profile].0.clone();
-        let (request, unbound) = self.request_of(pod)?;
+        let request = self.request_of(pod)?;
         let lower = self.lower(pod.priority);
         self.load_reserved(&lower, -1);
         let plain = own.is_none() && lower.is_empty() && !request.is_special();
@@ -193,7 +194,7 @@ impl Scheduler {
         if found.is_err() {
             self.state.relations.await_change(&request.rules, key);
         }
-        Ok((found?, unbound))
+        found.map(|at| (at, self.reserve_volumes(&request.unbound, at)))
     }
 }
 

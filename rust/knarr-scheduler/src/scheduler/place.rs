@@ -206,7 +206,7 @@ impl Scheduler {
         pod.family = self.state.relations.join(&pod);
         let profile = self.profile_of(&pod).unwrap_or(0);
         self.state.profile = self.profiles[profile].0.clone();
-        let found = self.request_of(&pod).map(|(request, _)| {
+        let found = self.request_of(&pod).map(|request| {
             let State { profile, nodes, .. } = &self.state;
             let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
             self.scratch.open.clone_from(&class.admitted);

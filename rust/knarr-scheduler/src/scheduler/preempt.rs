@@ -16,7 +16,7 @@ use super::{Assignment, Entry, Scheduler};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::default_preemption::{self as preemption, Loss};
-use crate::plugins::{load_filter, node_ports, node_resources_fit};
+use crate::plugins::{self, Reason, load_filter, node_ports, node_resources_fit, volume_binding};
 use crate::pod::Pod;
 use crate::profile::Plugin;
 use crate::queue::Key;
@@ -183,7 +183,10 @@ impl Scheduler {
                         && (request.rules.is_empty()
                             || !load_filter(state, at, request)
                             || state.relations.may_allow(&request.rules, at.index()));
-                if !helps {
+                // No eviction frees a volume.
+                let no_volume = volume_binding::lacks_new(state, at, request).is_some()
+                    && !plugins::reasons(state, at, request).iter().all(Reason::is_resolvable);
+                if !helps || no_volume {
                     continue;
                 }
                 asked += 1;

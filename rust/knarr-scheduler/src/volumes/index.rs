@@ -1,0 +1,84 @@
+//! Free volumes or capacities by class, node label and size, so that a node is not compared with the disks of all others.
+//!
+//! ```text
+//!   class "local"   kubernetes.io/hostname   a   (1Gi, disk-1) (4Gi, disk-2)
+//!                                            b   (1Gi, disk-3)
+//!                   unlabeled                    (9Gi, nfs)        its affinity demands no particular label value
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use knarr_pod::{Requirement, Term};
+use knarr_value::{Quantity, Str};
+
+use super::Host;
+use crate::HashMap;
+use crate::topology::label;
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Size and name.
+pub type Entry = (Quantity, Str);
+
+#[derive(Clone, Debug, Default)]
+pub struct Index(HashMap<Str, Buckets>);
+
+#[derive(Clone, Debug, Default)]
+struct Buckets {
+    unlabeled: BTreeSet<Entry>,
+    by_label: BTreeMap<Str, HashMap<Str, BTreeSet<Entry>>>,
+}
+
+/// Labels of which every matching node has at least one. None: there are no such labels.
+fn demanded(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
+    let narrowness = |each: &&Requirement| (each.key != HOSTNAME, each.values.len());
+    let mut labels = Vec::new();
+    for term in terms? {
+        let narrowest = term.labels.iter().filter(|each| each.operator == "In").min_by_key(narrowness)?;
+        labels.extend(narrowest.values.iter().map(|value| (&narrowest.key, value)));
+    }
+    Some(labels)
+}
+
+impl Index {
+    /// terms: the nodes that can access it; None: all.
+    pub fn insert(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
+        let buckets = self.0.entry(class.clone()).or_default();
+        let Some(labels) = demanded(terms) else {
+            buckets.unlabeled.insert(entry.clone());
+            return;
+        };
+        for (key, value) in labels {
+            buckets.by_label.entry(key.clone()).or_default().entry(value.clone()).or_default().insert(entry.clone());
+        }
+    }
+
+    /// Takes the arguments that `insert` got.
+    pub fn remove(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
+        let Some(buckets) = self.0.get_mut(class) else { return };
+        buckets.unlabeled.remove(entry);
+        for (key, value) in demanded(terms).unwrap_or_default() {
+            let Some(values) = buckets.by_label.get_mut(key) else { continue };
+            if values.get_mut(value).is_some_and(|entries| entries.remove(entry) && entries.is_empty()) {
+                values.remove(value);
+            }
+            if values.is_empty() {
+                buckets.by_label.remove(key);
+            }
+        }
+        if buckets.unlabeled.is_empty() && buckets.by_label.is_empty() {
+            self.0.remove(class);
+        }
+    }
+
+    /// The name of the smallest entry of at least this size that `fits`. The index only narrows the search, so `fits` must
+    /// check the affinity.
+    pub fn smallest(&self, class: &Str, host: Host<'_>, size: Quantity, fits: impl Fn(&Str) -> bool) -> Option<&Str> {
+        let buckets = self.0.get(class)?;
+        let near = buckets.by_label.iter().filter_map(|(key, values)| values.get(label(host.labels, key)?));
+        let firsts = near
+            .chain([&buckets.unlabeled])
+            .filter_map(|entries| entries.range((size, Str::default())..).find(|(_, name)| fits(name)));
+        firsts.min().map(|(_, name)| name)
+    }
+}

@@ -1,0 +1,75 @@
+//! Which volume each claim of a pod would get on a node.
+//!
+//! A claim takes the volume that names it, otherwise the smallest free one that fits, otherwise a new one.
+//! Source: kube-scheduler's `FindPodVolumes`, and `FindMatchingVolume` of component-helpers.
+
+use knarr_value::Str;
+
+use super::objects::{Claim, Class, Volume};
+use super::{Host, Volumes};
+use crate::attachments::ClaimName;
+use crate::plugins::Reason;
+
+impl Volumes {
+    /// For each claim the name of a volume of its own, or None if one is to be created. Errors: why the node does not fit.
+    pub fn choose(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, Reason> {
+        let mut chosen = Vec::with_capacity(unbound.len());
+        for key in unbound {
+            let claim = self.claims.get(key).ok_or(Reason::NoVolume)?;
+            let volume = match self.selected_node(claim) {
+                Some(node) if node != host.name => return Err(Reason::NoVolume),
+                Some(_) => None,
+                None => self.existing(key, claim, host, &chosen)?,
+            };
+            if volume.is_none() {
+                self.check_provisioning(claim, host)?;
+            }
+            chosen.push(volume);
+        }
+        Ok(chosen)
+    }
+
+    /// The node for which the claim's volume is being created. Earlier releases also selected nodes for classes that
+    /// create nothing. No provisioner would ever take that back, so it does not count.
+    pub(super) fn selected_node<'c>(&self, claim: &'c Claim) -> Option<&'c Str> {
+        let node = claim.assumed.as_ref().or(claim.selected_node.as_ref())?;
+        self.classes.get(&claim.class).is_some_and(Class::provisions).then_some(node)
+    }
+
+    /// taken: by the pod's other claims.
+    fn existing(
+        &self,
+        key: &ClaimName,
+        claim: &Claim,
+        host: Host<'_>,
+        taken: &[Option<&Str>],
+    ) -> Result<Option<&Str>, Reason> {
+        let is_its = |volume: &&Volume| {
+            volume.satisfies(claim) && volume.holder().is_some_and(|to| to.uid.is_empty() || to.uid == claim.id.uid)
+        };
+        let held = self.held.get(key).into_iter().flatten();
+        let mut own = held.filter_map(|name| self.volumes.get(name)).filter(is_its).peekable();
+        if own.peek().is_some() {
+            // The binder binds the claim to it in any case, so no other volume is of use.
+            let here = own.find(|volume| host.matches(volume.terms.as_deref()));
+            return here.map(|volume| Some(&volume.id.name)).ok_or(Reason::NoVolume);
+        }
+        let fits = |volume: &Volume| {
+            volume.satisfies(claim)
+                && claim.selector.as_ref().is_none_or(|selector| selector.matches(&volume.labels))
+                && host.matches(volume.terms.as_deref())
+        };
+        let is_left = |name: &Str| !taken.contains(&Some(name)) && self.volumes.get(name).is_some_and(fits);
+        Ok(self.free.smallest(&claim.class, host, claim.size(), is_left))
+    }
+
+    /// Whether the claim's class can create its volume for this node. Each claim is compared with the capacity by itself,
+    /// because only the driver knows how volumes add up.
+    fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<(), Reason> {
+        let can = |class: &&Class| class.provisions() && host.matches(class.topologies.as_deref());
+        let class = self.classes.get(&claim.class).filter(can).ok_or(Reason::NoVolume)?;
+        let Some(size) = claim.storage.filter(|_| self.publishing.contains(&class.provisioner)) else { return Ok(()) };
+        let is_here = |name: &Str| self.capacities.get(name).is_some_and(|each| host.matches(each.terms.as_deref()));
+        self.room.smallest(&claim.class, host, size, is_here).map(|_| ()).ok_or(Reason::NoStorage)
+    }
+}

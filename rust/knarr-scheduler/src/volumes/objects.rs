@@ -1,0 +1,236 @@
+//! What the scheduler keeps of claims, volumes, classes and capacities.
+
+use knarr_pod::{Requirement, Term, labels_of};
+use knarr_value::{LabelSelector, Quantity, Str, Value};
+
+use crate::attachments::{Attachment, ClaimName};
+use crate::plugins::volume_zone;
+use crate::pod::{controller, list};
+
+/// The annotation of a claim that says for which node its volume is to be created.
+pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+/// An older way to name the class. It wins over the field.
+const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+
+/// One version of an object. In a snapshot, uid and version may be empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub name: Str,
+    pub uid: Str,
+    pub version: Str,
+}
+
+impl Identity {
+    fn of(name: &str, object: &Value) -> Self {
+        let text = |field: &str| Str::from(object.str_at(&["metadata", field]));
+        Identity { name: name.into(), uid: text("uid"), version: text("resourceVersion") }
+    }
+
+    /// Whether the object was only listed again.
+    pub(super) fn is_unchanged(&self, now: &Identity) -> bool {
+        !self.version.is_empty() && self == now
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Claim {
+    pub id: Identity,
+    /// The uid of its controller.
+    pub controller: Str,
+    pub volume: Str,
+    /// The binder has given it its volume. Its status may still be Pending.
+    pub bound: bool,
+    pub phase: Str,
+    pub deleting: bool,
+    pub selected_node: Option<Str>,
+    /// The node that the scheduler is writing to this version of it.
+    pub assumed: Option<Str>,
+    pub class: Str,
+    pub modes: Vec<Str>,
+    pub block: bool,
+    pub attributes_class: Str,
+    pub storage: Option<Quantity>,
+    pub selector: Option<LabelSelector>,
+}
+
+impl Claim {
+    pub fn of(name: &str, object: &Value) -> Self {
+        let text = |path: &[&str]| Str::from(object.str_at(path));
+        let (volume, phase) = (text(&["spec", "volumeName"]), text(&["status", "phase"]));
+        let completed = given(object, &["metadata", "annotations", BIND_COMPLETED]).is_some();
+        let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
+        Claim {
+            id: Identity::of(name, object),
+            controller: controller(object).map(|owner| Str::from(owner.str_at(&["uid"]))).unwrap_or_default(),
+            bound: !volume.is_empty() && (completed || phase == "Bound"),
+            volume,
+            phase,
+            deleting: given(object, &["metadata", "deletionTimestamp"]).is_some(),
+            selected_node: Some(text(&["metadata", "annotations", SELECTED_NODE])).filter(|node| !node.is_empty()),
+            assumed: None,
+            class: class_of(object),
+            modes: texts(object, &["spec", "accessModes"]),
+            block: object.str_at(&["spec", "volumeMode"]) == "Block",
+            attributes_class: text(&["spec", "volumeAttributesClassName"]),
+            storage: quantity(object, &["spec", "resources", "requests", "storage"]),
+            selector: given(object, &["spec", "selector"]).map(selector),
+        }
+    }
+
+    pub fn size(&self) -> Quantity {
+        self.storage.unwrap_or_else(|| Quantity::new(0))
+    }
+
+    /// Why no new pod may use it.
+    pub fn defect(&self) -> Option<String> {
+        let (name, volume) = (&self.id.name, &self.volume);
+        if self.phase == "Lost" {
+            return Some(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"));
+        }
+        self.deleting.then(|| format!("persistentvolumeclaim {name:?} is being deleted"))
+    }
+}
+
+/// The `claimRef` of a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    pub claim: ClaimName,
+    /// Empty: whichever claim has that name.
+    pub uid: Str,
+}
+
+#[derive(Clone, Debug)]
+pub struct Volume {
+    pub id: Identity,
+    /// None: every node can access it.
+    pub terms: Option<Vec<Term>>,
+    pub available: bool,
+    pub deleting: bool,
+    pub claim_ref: Option<Holder>,
+    /// The `claimRef` that the scheduler is writing to this version of it.
+    pub assumed: Option<Holder>,
+    pub class: Str,
+    pub modes: Vec<Str>,
+    pub block: bool,
+    pub attributes_class: Str,
+    pub storage: Quantity,
+    pub labels: Value,
+    pub zones: Vec<(Str, Vec<Str>)>,
+    pub attachment: Option<Attachment>,
+}
+
+impl Volume {
+    pub fn of(name: &str, object: &Value) -> Self {
+        let text = |of: &Value, field: &str| Str::from(of.str_at(&[field]));
+        let required = given(object, &["spec", "nodeAffinity", "required"]);
+        let labels = object.path(&["metadata", "labels"]);
+        Volume {
+            id: Identity::of(name, object),
+            terms: required.map(|required| list(required, "nodeSelectorTerms").iter().map(Term::of).collect()),
+            available: object.str_at(&["status", "phase"]) == "Available",
+            deleting: given(object, &["metadata", "deletionTimestamp"]).is_some(),
+            claim_ref: given(object, &["spec", "claimRef"])
+                .map(|to| Holder { claim: (text(to, "namespace"), text(to, "name")), uid: text(to, "uid") }),
+            assumed: None,
+            class: class_of(object),
+            modes: texts(object, &["spec", "accessModes"]),
+            block: object.str_at(&["spec", "volumeMode"]) == "Block",
+            attributes_class: Str::from(object.str_at(&["spec", "volumeAttributesClassName"])),
+            storage: quantity(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
+            zones: labels.map(volume_zone::zones).unwrap_or_default(),
+            labels: labels.cloned().unwrap_or_default(),
+            attachment: given(object, &["spec", "csi"]).map(|csi| (text(csi, "driver"), text(csi, "volumeHandle"))),
+        }
+    }
+
+    pub fn holder(&self) -> Option<&Holder> {
+        self.assumed.as_ref().or(self.claim_ref.as_ref())
+    }
+
+    /// Whether it has what the claim asks for, apart from class and labels.
+    pub fn satisfies(&self, claim: &Claim) -> bool {
+        !self.deleting
+            && self.storage >= claim.size()
+            && self.block == claim.block
+            && self.attributes_class == claim.attributes_class
+            && claim.modes.iter().all(|mode| self.modes.contains(mode))
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Class {
+    pub waits: bool,
+    pub provisioner: Str,
+    /// Where it can create volumes; None: everywhere.
+    pub topologies: Option<Vec<Term>>,
+}
+
+impl Class {
+    pub fn of(object: &Value) -> Self {
+        let requirement = |each: &Value| one_of(each.str_at(&["key"]).into(), texts(each, &["values"]));
+        let term = |term: &Value| Term {
+            labels: list(term, "matchLabelExpressions").iter().map(requirement).collect(),
+            fields: Vec::new(),
+        };
+        let topologies = list(object, "allowedTopologies");
+        Class {
+            waits: object.str_at(&["volumeBindingMode"]) == "WaitForFirstConsumer",
+            provisioner: Str::from(object.str_at(&["provisioner"])),
+            topologies: (!topologies.is_empty()).then(|| topologies.iter().map(term).collect()),
+        }
+    }
+
+    pub fn provisions(&self) -> bool {
+        !self.provisioner.is_empty() && self.provisioner != NO_PROVISIONER
+    }
+}
+
+/// A CSIStorageCapacity.
+#[derive(Clone, Debug)]
+pub struct Capacity {
+    pub class: Str,
+    /// None: every node can access it.
+    pub terms: Option<Vec<Term>>,
+    /// The largest volume that can be created.
+    pub limit: Quantity,
+}
+
+impl Capacity {
+    /// None: it has no size, or no node can access it.
+    pub fn of(object: &Value) -> Option<Self> {
+        let topology = given(object, &["nodeTopology"])?;
+        let mut term = Term::of(topology);
+        let equal = labels_of(topology.get("matchLabels")).into_iter();
+        term.labels.extend(equal.map(|(key, value)| one_of(key, vec![value])));
+        Some(Capacity {
+            class: Str::from(object.str_at(&["storageClassName"])),
+            terms: (!term.labels.is_empty()).then(|| vec![term]),
+            limit: quantity(object, &["maximumVolumeSize"]).or_else(|| quantity(object, &["capacity"]))?,
+        })
+    }
+}
+
+fn one_of(key: Str, values: Vec<Str>) -> Requirement {
+    Requirement { key, operator: "In".into(), values }
+}
+
+fn class_of(object: &Value) -> Str {
+    let annotated = given(object, &["metadata", "annotations", BETA_CLASS]).and_then(Value::as_str);
+    Str::from(annotated.unwrap_or_else(|| object.str_at(&["spec", "storageClassName"])))
+}
+
+fn texts(object: &Value, path: &[&str]) -> Vec<Str> {
+    let list = object.path(path).and_then(Value::as_list).unwrap_or_default();
+    list.iter().filter_map(Value::as_str).map(Str::from).collect()
+}
+
+fn quantity(object: &Value, path: &[&str]) -> Option<Quantity> {
+    let value = object.path(path)?;
+    value.as_i64().map(Quantity::new).or_else(|| Quantity::parse(value.as_str()?).ok())
+}
+
+fn given<'v>(object: &'v Value, path: &[&str]) -> Option<&'v Value> {
+    object.path(path).filter(|value| !value.is_null())
+}

@@ -1,0 +1,162 @@
+//! The volumes that were chosen for a pod, from the decision until its claims are bound.
+//!
+//! ```text
+//!   reserve --> assumed here --patch--> a newer version arrives --> check --> bound, and the node can access it
+//!                    |                                                '--> failed: the pod is scheduled again
+//!                    '--> cancel: the patch failed, or the pod is gone
+//! ```
+//!
+//! A patch succeeds only on the version that the decision was based on. So every later version either contains the patch
+//! or has undone it, and replaces the assumption. That holds even if the versions between are never seen.
+//! Source: kube-scheduler's `AssumePodVolumes` and `checkBindings`.
+
+use knarr_value::{Str, Value, value};
+
+use super::objects::{Holder, Identity, SELECTED_NODE, Volume};
+use super::{Host, Volumes};
+use crate::attachments::ClaimName;
+
+const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
+
+/// How a claim gets its volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    pub namespace: Str,
+    pub claim: Identity,
+    /// None: a provisioner creates one.
+    pub volume: Option<Identity>,
+    /// It must be written. Otherwise the object says so already, or it is written for another pod with this claim.
+    writes: bool,
+    /// The volume did not name the claim before.
+    by_controller: bool,
+}
+
+impl Reservation {
+    /// The merge patch for the volume, or for the claim if there is none. None: there is nothing to write.
+    pub fn patch(&self, node: &str) -> Option<Value> {
+        if !self.writes {
+            return None;
+        }
+        let (claim, target) = (&self.claim, self.volume.as_ref().unwrap_or(&self.claim));
+        let mut patch = value!({ "metadata": { "resourceVersion": (target.version.as_str()) } });
+        if self.volume.is_none() {
+            patch.set_path(&["metadata", "annotations", SELECTED_NODE], node);
+            return Some(patch);
+        }
+        let reference = value!({
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "namespace": (self.namespace.as_str()),
+            "name": (claim.name.as_str()),
+            "uid": (claim.uid.as_str()),
+            "resourceVersion": (claim.version.as_str())
+        });
+        patch.set_path(&["spec", "claimRef"], reference);
+        if self.by_controller {
+            patch.set_path(&["metadata", "annotations", BOUND_BY_CONTROLLER], "yes");
+        }
+        Some(patch)
+    }
+
+    fn key(&self) -> ClaimName {
+        (self.namespace.clone(), self.claim.name.clone())
+    }
+
+    fn holder(&self) -> Holder {
+        Holder { claim: self.key(), uid: self.claim.uid.clone() }
+    }
+}
+
+impl Volumes {
+    /// Reserves what `choose` finds on the node: the existing volumes first, then those to create. Empty if the node does
+    /// not fit, which is possible only in a profile without VolumeBinding.
+    pub(crate) fn reserve(&mut self, unbound: &[ClaimName], host: Host<'_>) -> Vec<Reservation> {
+        let chosen = self.choose(unbound, host).unwrap_or_default();
+        let reservation = |(key, volume): (&ClaimName, Option<&Str>)| {
+            let (claim, volume) = (self.claims.get(key)?, volume.and_then(|name| self.volumes.get(name)));
+            let writes = match volume {
+                Some(volume) => volume.holder().is_none_or(|holder| holder.uid != claim.id.uid),
+                None => self.selected_node(claim).is_none(),
+            };
+            Some(Reservation {
+                namespace: key.0.clone(),
+                claim: claim.id.clone(),
+                volume: volume.map(|volume| volume.id.clone()),
+                writes,
+                by_controller: volume.is_some_and(|volume| volume.holder().is_none()),
+            })
+        };
+        let mut reservations: Vec<Reservation> = unbound.iter().zip(chosen).filter_map(reservation).collect();
+        reservations.sort_by_key(|each| each.volume.is_none());
+        reservations.iter().for_each(|each| self.assume(each, Some(host.name)));
+        reservations
+    }
+
+    /// Frees what is only assumed. What has been written stays.
+    pub(crate) fn cancel(&mut self, reservations: &[Reservation]) {
+        reservations.iter().for_each(|each| self.assume(each, None));
+    }
+
+    /// node: None takes the assumption back.
+    fn assume(&mut self, reservation: &Reservation, node: Option<&Str>) {
+        if !reservation.writes {
+            return;
+        }
+        if let Some(id) = &reservation.volume {
+            if let Some(mut volume) = self.take_volume(&id.name) {
+                if volume.id == *id {
+                    volume.assumed = node.map(|_| reservation.holder());
+                }
+                self.add_volume(volume);
+            }
+        } else if let Some(claim) = self.claims.get_mut(&reservation.key()).filter(|c| c.id == reservation.claim) {
+            claim.assumed = node.cloned();
+        }
+    }
+
+    /// Whether all claims are bound to volumes that the node can access. Errors: why that will not happen.
+    pub(crate) fn check(&self, reservations: &[Reservation], host: Host<'_>) -> Result<bool, String> {
+        reservations.iter().try_fold(true, |all, each| Ok(self.check_one(each, host)? && all))
+    }
+
+    fn check_one(&self, reservation: &Reservation, host: Host<'_>) -> Result<bool, String> {
+        let name = &reservation.claim.name;
+        let Some(claim) = self.claims.get(&reservation.key()).filter(|c| c.id.uid == reservation.claim.uid) else {
+            let what = if reservation.volume.is_some() { "binding" } else { "provisioning pvc" };
+            return Err(format!("failed to check {what}: persistentvolumeclaim {name:?} not found"));
+        };
+        if let Some(why) = claim.defect() {
+            return Err(why);
+        }
+        // It may have got another volume than the chosen one, and that volume may not have arrived yet.
+        if !claim.volume.is_empty() {
+            let Some(volume) = self.volumes.get(&claim.volume) else { return Ok(false) };
+            check_affinity(volume, host)?;
+            // A node mounts a claim only in this phase.
+            return Ok(claim.phase == "Bound");
+        }
+        let Some(Identity { name: chosen, .. }) = &reservation.volume else {
+            let selected = claim.assumed.as_ref().or(claim.selected_node.as_ref());
+            return if selected == Some(host.name) {
+                Ok(false)
+            } else {
+                Err(format!("provisioning failed for PVC {name:?}"))
+            };
+        };
+        let volume = self.volumes.get(chosen);
+        let volume = volume.ok_or_else(|| format!("failed to check binding: persistentvolume {chosen:?} not found"))?;
+        check_affinity(volume, host)?;
+        if volume.holder() != Some(&reservation.holder()) {
+            return Err(format!("ClaimRef got reset for pv {chosen:?}"));
+        }
+        Ok(false)
+    }
+}
+
+fn check_affinity(volume: &Volume, host: Host<'_>) -> Result<(), String> {
+    if host.matches(volume.terms.as_deref()) {
+        return Ok(());
+    }
+    let (name, node) = (&volume.id.name, host.name);
+    Err(format!("pv {name:?} node affinity doesn't match node {node:?}: no matching NodeSelectorTerms"))
+}
