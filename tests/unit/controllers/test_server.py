@@ -20,8 +20,10 @@ from knarr.client import AlreadyExists, Conflict, HttpClient, NotFound, Object, 
 from knarr.controllers import load
 from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.controllers.runtime.objects import (
+    BUDGETS,
     CLUSTER_ROLES,
     CONFIG_MAPS,
+    DEFINITIONS,
     DEPLOYMENTS,
     ENDPOINT_SLICES,
     ENDPOINTS,
@@ -32,6 +34,7 @@ from knarr.controllers.runtime.objects import (
     REPLICATION_CONTROLLERS,
     SERVICE_ACCOUNTS,
     SERVICES,
+    controller_reference,
 )
 from knarr.controllers.runtime.rbac import roles
 from polling import until
@@ -277,3 +280,44 @@ async def exists(get: Callable[[], Awaitable[Object]]) -> bool:
     except NotFound:
         return False
     return True
+
+
+async def test_a_custom_controllers_pod_is_counted_and_loses_a_stale_condition(server: str, tmp_path: Path) -> None:
+    """Both need the controllers' roles, and the real scale subresource and strategic merge patch."""
+    async with cluster(server, tmp_path) as (client, namespace):
+        herds = Resource(f"{namespace}.example.com", "v1", "herds", "Herd")
+        version = {
+            "name": "v1",
+            "served": True,
+            "storage": True,
+            "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}},
+            "subresources": {"scale": {"specReplicasPath": ".spec.replicas", "statusReplicasPath": ".status.replicas"}},
+        }
+        names = {"plural": "herds", "kind": "Herd"}
+        spec: Object = {"group": herds.group, "scope": "Namespaced", "names": names, "versions": [version]}
+        await client.create(DEFINITIONS, {"metadata": {"name": herds.group_resource}, "spec": spec})
+        await until(lambda: exists(lambda: client.list(herds, namespace)))
+        await until(lambda: exists(lambda: client.get(SERVICE_ACCOUNTS, "default", namespace)))
+        herd = {"apiVersion": herds.api_version, "kind": "Herd", "metadata": {"name": "h"}, "spec": {"replicas": 3}}
+        owner = controller_reference(herds, "h", (await client.create(herds, herd, namespace))["metadata"]["uid"])
+        spec = {"containers": [{"name": "c", "image": "i"}]}
+        await client.create(PODS, {"metadata": {"name": "p", "ownerReferences": [owner]}, "spec": spec}, namespace)
+        old = {
+            "type": "DisruptionTarget",
+            "status": "True",
+            "reason": "R",
+            "lastTransitionTime": "2020-01-01T00:00:00Z",
+        }
+        await client.patch(PODS, "p", {"status": {"conditions": [old]}}, namespace, subresource="status")
+        budget = {"metadata": {"name": "b"}, "spec": {"maxUnavailable": 1, "selector": {}}}
+        await client.create(BUDGETS, budget, namespace)
+
+        async def counted() -> bool:
+            return bool((await client.get(BUDGETS, "b", namespace))["status"]["expectedPods"] == 3)
+
+        async def reset() -> bool:
+            (target,) = (await client.get(PODS, "p", namespace))["status"]["conditions"]
+            return (target["status"], target.get("reason"), target.get("observedGeneration")) == ("False", None, 1)
+
+        await until(counted)
+        await until(reset)
