@@ -144,9 +144,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 def _mark_unknown(node: Node, now: datetime) -> Write:
     event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
-    where = (NODES, "", node.name, {"status": {"conditions": _unknown(node, now)}}, "status", "strategic")
+    where = (NODES, "", node.name, {"status": {"conditions": _unknown(node, now)}}, "status")
     on_success = event if _state(node) == "True" else None
-    return Write("patch", *where, uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success)
+    return Write(
+        "patch", *where, "strategic", uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success
+    )
 
 
 def _beta_labels(node: Node) -> dict[str, str]:
@@ -278,8 +280,8 @@ def _unready(views: Views, node: Node, now: datetime) -> list[Write]:
     for pod in views[Pod].with_field("spec.nodeName", node.name):
         if pod.ready not in (None, "False"):
             event = Event(reference(PODS, pod.namespace, pod.name, pod.uid), _REASON, "Node is not ready", "Warning")
-            where = (PODS, pod.namespace, pod.name, {"status": {"conditions": [unready]}}, "status", "strategic")
-            writes.append(Write("patch", *where, uid=pod.uid, missing_ok=True, on_success=event))
+            where = (PODS, pod.namespace, pod.name, {"status": {"conditions": [unready]}}, "status")
+            writes.append(Write("patch", *where, "strategic", uid=pod.uid, missing_ok=True, on_success=event))
     return writes
 
 

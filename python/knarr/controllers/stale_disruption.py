@@ -45,9 +45,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if since is not None and (left := _STALE - (now - since).total_seconds()) > 0:
         return Plan(requeue_after=left)
     body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}
-    where = (PODS, pod.namespace, pod.name, body, "status", "strategic")
+    where = (PODS, pod.namespace, pod.name, body, "status")
     # With the revision, because a pod that was deleted meanwhile must keep the condition.
-    return Plan([Write("patch", *where, uid=pod.uid, revision=pod.revision, missing_ok=True)])
+    return Plan([Write("patch", *where, "strategic", uid=pod.uid, revision=pod.revision, missing_ok=True)])
 
 
 CONTROLLER = Controller(
