@@ -31,6 +31,7 @@ _PERIOD: Final = 5.0  # seconds between looks at a node in trouble (kube-control
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
 _STARTUP: Final = 60.0  # grace period in seconds for a node that has never reported
+_BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
 _REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
@@ -153,10 +154,8 @@ def _mark_unknown(node: Node, now: datetime) -> Write:
 
 def _beta_labels(node: Node) -> dict[str, str]:
     """The beta labels that are missing or differ from their stable ones."""
-    pairs = (("os", node.os, node.beta_os), ("arch", node.arch, node.beta_arch))
-    return {
-        f"beta.kubernetes.io/{name}": stable for name, stable, beta in pairs if stable is not None and stable != beta
-    }
+    labels = zip(_BETA_LABELS, (node.os, node.arch), (node.beta_os, node.beta_arch), strict=True)
+    return {key: stable for key, stable, beta in labels if stable is not None and stable != beta}
 
 
 def _wait(views: Views, node: Node, now: datetime) -> float:
@@ -295,7 +294,7 @@ CONTROLLER = Controller(
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),
     writes=(
-        Writes(NODES, ("patch",), fields=("spec.taints",)),
+        Writes(NODES, ("patch",), fields=("spec.taints", *(f"metadata.labels['{key}']" for key in _BETA_LABELS))),
         Writes(NODES, ("patch",), "status", ("status.conditions",)),
         Writes(PODS, ("patch",), "status"),
     ),
