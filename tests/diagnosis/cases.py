@@ -94,6 +94,15 @@ CASES = {
         "ClaimUnbound",
         ("PersistentVolumeClaim data is not bound", "it has no StorageClass", "1Gi, ReadWriteOnce"),
     ),
+    "class-without-provisioner": Case(
+        [
+            item("storage.k8s.io/v1", "StorageClass", "static", provisioner="kubernetes.io/no-provisioner"),
+            claim("static"),
+        ],
+        "pvc/data",
+        "ClaimUnbound",
+        ("its class static creates no volumes", "1Gi, ReadWriteOnce"),
+    ),
     "pod-security": Case(
         [workload("StatefulSet", hostPID=True)],
         "statefulset/web",

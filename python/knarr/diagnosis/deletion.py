@@ -19,6 +19,9 @@ from knarr.diagnosis.wording import listed
 _BUILT_IN: Final = {
     "kubernetes.io/pvc-protection": "delete the pods that use it",
     "kubernetes.io/pv-protection": "delete the claim that is bound to it",
+    "external-provisioner.volume.kubernetes.io/finalizer": (
+        "it stays until its claim is gone and its data is deleted; the policy Retain keeps the data and lets it go"
+    ),
     "foregroundDeletion": "it stays until the objects that it owns are gone: see why they stay",
     "orphan": "check that the garbage collector runs",
     "batch.kubernetes.io/job-tracking": "check that the Job controller runs",

@@ -52,7 +52,7 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
         return inquiry.missing(STORAGE_CLASSES, str(class_name), "", *evidence, hint=hint)
     has_node = at(claim, "metadata", "annotations", _SELECTED_NODE)
     events = await reader.events(claim)
-    failure = next((each for each in events if each.warning), None)
+    failure = next((each for each in events if each.warning and not each.message.endswith(_NO_PROVISIONER)), None)
     text = f"{title(claim)} is not bound"
     is_lazy = at(storage_class, "volumeBindingMode") == "WaitForFirstConsumer" and failure not in events[:1]
     if not has_node and (is_lazy or any(each.reason.startswith("WaitFor") for each in events[:1])):
@@ -71,7 +71,7 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
         return inquiry.cause(severity, "ClaimUnbound", text, where, waits, hint=hint)
     if volume or (class_name and storage_class is None):
         return inquiry.cause(inquiry.waiting(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)
-    is_certain = any(each.reason == "FailedBinding" for each in events)
+    is_certain = any(each.reason == "FailedBinding" or each.message.endswith(_NO_PROVISIONER) for each in events)
     needs = f"{at(spec, 'resources', 'requests', 'storage')}, {listed(spec['accessModes'])}"
     source = f"its class {class_name} creates no volumes" if class_name else "it has no StorageClass"
     return inquiry.cause(
