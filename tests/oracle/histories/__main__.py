@@ -16,12 +16,14 @@ from __future__ import annotations
 
 import argparse
 import sys
+from collections import Counter
 from collections.abc import Sequence
 
 from bench.processes import exit_on_sigterm
 from tests.oracle.histories import kubernetes
 from tests.oracle.histories.history import SAMPLE, History, write
-from tests.oracle.histories.replay import Difference, replay, unexplained
+from tests.oracle.histories.kept import final_reason, unexplained
+from tests.oracle.histories.replay import Difference, replay
 
 AT_ONCE = 125
 REPEATS = 6
@@ -35,7 +37,7 @@ def by_chance(found: Sequence[Difference]) -> set[int]:
     return {
         run.seed
         for run in kubernetes.repeat([each.history for each in found] * REPEATS)
-        if run.steps == by_seed[run.seed].history.steps and not unexplained(run.states[-1], by_seed[run.seed].ours)
+        if run.steps == by_seed[run.seed].history.steps and not unexplained(run, by_seed[run.seed].ours)
     }
 
 
@@ -44,20 +46,40 @@ def compare(seeds: range) -> int:
     for start in range(0, len(seeds), AT_ONCE):
         found += replay(kubernetes.generate(seeds[start : start + AT_ONCE]), PATIENCE_SECONDS)
         print(f"played {min(start + AT_ONCE, len(seeds))} of {len(seeds)} sequences", flush=True)
-    chance = by_chance(found) if found else set()
-    different = [each for each in found if each.history.seed not in chance]
+    kept = Counter(reason for each in found if (reason := final_reason(*each)))
+    unlisted = [each for each in found if not final_reason(*each)]
+    chance = by_chance(unlisted) if unlisted else set()
+    different = [each for each in unlisted if each.history.seed not in chance]
     for each in different:
         print(each)
-    print(
-        f"{len(seeds) - len(found)} the same, {len(chance)} decided by chance {sorted(chance)}, {len(different)} differ"
-    )
+    print(f"{len(seeds) - len(found)} are the same to their end")
+    for reason, count in kept.most_common():
+        print(f"{count} end at a kept difference: {reason}")
+    print(f"{len(chance)} end at a step with several outcomes on Kubernetes: {sorted(chance)}")
+    print(f"{len(different)} differ")
     return int(bool(different))
 
 
-def steady(histories: Sequence[History]) -> list[History]:
-    """Those that Kubernetes plays alike each time."""
-    runs = kubernetes.repeat([*histories] * REPEATS)
-    return [history for history in histories if runs.count(history) == REPEATS]
+def record(seeds: range) -> int:
+    """Each sequence is cut before its first step that has several outcomes on Kubernetes, or a kept difference."""
+    histories = {history.seed: history for history in kubernetes.generate(seeds)}
+
+    def cut(before: History) -> None:
+        histories[before.seed] = histories[before.seed].first(len(before.steps) - 1)
+
+    for run in kubernetes.repeat([*histories.values()] * REPEATS):
+        if run != histories[run.seed].first(len(run.steps)):
+            cut(run)
+    found = replay([*histories.values()] * REPEATS, PATIENCE_SECONDS)
+    different = {each.history.seed: each for each in found if not final_reason(*each)}
+    for each in found:
+        if final_reason(*each):
+            cut(each.history)
+    write(SAMPLE, histories.values())
+    for each in different.values():
+        print(each)
+    print(f"recorded {sum(len(each.steps) for each in histories.values())} steps; {len(different)} sequences differ")
+    return int(bool(different))
 
 
 def main() -> int:
@@ -70,12 +92,7 @@ def main() -> int:
         parser.error("--seed must be at least 0, and --sequences at least 1")
     exit_on_sigterm()
     seeds = range(given.seed, given.seed + (given.sequences or (SAMPLE_SEQUENCES if given.record else 500)))
-    if not given.record:
-        return compare(seeds)
-    sample = steady(kubernetes.generate(seeds))
-    write(SAMPLE, sample)
-    print(f"recorded {len(sample)} sequences; {len(seeds) - len(sample)} more were decided by chance")
-    return 0
+    return record(seeds) if given.record else compare(seeds)
 
 
 if __name__ == "__main__":

@@ -8,38 +8,85 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from fnmatch import fnmatchcase
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from tests.oracle.histories.state import State
+from tests.oracle.histories.history import History
+from tests.oracle.histories.state import State, differences
 
 
 class Kept(NamedTuple):
-    """paths: shell patterns, separated by `|`. when(Kubernetes' state, knarr's state): limits it further."""
+    """paths: shell patterns, separated by `|`. when(Kubernetes' history, knarr's last state): limits it further."""
 
     reason: str
     paths: str
-    when: Callable[[State, State], bool]
+    when: Callable[[History, State], bool]
+
+    def covers(self, path: str) -> bool:
+        return any(fnmatchcase(path, pattern) for pattern in self.paths.split("|"))
+
+
+def _setting(history: History, key: str) -> Any:
+    """The last value that a step gave to a field of the workload's spec."""
+    specs = (action[3]["spec"] for step in history.steps for action in step if action[2] == "web")
+    return [None, *(spec[key] for spec in specs if key in spec)][-1]
 
 
 def _counts_nodes_rightly(state: State) -> bool:
-    nodes = [path for path in state if re.fullmatch(r"Node \S+", path)]
-    eligible = (
-        f"{node} unselected" not in state
-        and not re.search("repair|not-ready|unreachable", state.get(f"{node} taints", ""))
-        for node in nodes
-    )
-    return sum(eligible) == state.get("DaemonSet web status desiredNumberScheduled", 0)
+    nodes = [path for path in state if re.fullmatch(r"Node \S+", path) and f"{path} unselected" not in state]
+    eligible = [
+        node for node in nodes if not re.search("repair|not-ready|unreachable", state.get(f"{node} taints", ""))
+    ]
+    return len(eligible) == state.get("DaemonSet web status desiredNumberScheduled", 0)
 
 
-KEPT = (
+def _completes_on_delete(history: History, knarr: State) -> bool:
+    def is_complete(state: State) -> bool:
+        return state["StatefulSet web status currentRevision"] == state["StatefulSet web status updateRevision"]
+
+    is_on_delete = _setting(history, "updateStrategy")["type"] == "OnDelete"
+    return is_on_delete and is_complete(knarr) and not is_complete(history.states[-1])
+
+
+def _keeps_more_available(history: History, knarr: State) -> bool:
+    available, kubernetes = "Deployment web status availableReplicas", history.states[-1]
+    is_scaled = history.states[-2].get("Deployment web spec replicas") != knarr.get("Deployment web spec replicas")
+    is_short = kubernetes.get("Deployment web status conditions Available", "").startswith("False")
+    return is_scaled and is_short and knarr.get(available, 0) > kubernetes.get(available, 0)
+
+
+# The sequence goes on.
+PASSING = (
     Kept(
         "A DaemonSet's status follows a node's taints and labels at once. Kubernetes waits until a pod has to change.",
         "DaemonSet web status *Scheduled|DaemonSet web status number*",
-        lambda kubernetes, knarr: _counts_nodes_rightly(knarr) and not _counts_nodes_rightly(kubernetes),
+        lambda history, knarr: _counts_nodes_rightly(knarr) and not _counts_nodes_rightly(history.states[-1]),
+    ),
+)
+
+# Later steps would meet other objects, so the sequence ends here.
+FINAL = (
+    Kept(
+        "With OnDelete, a StatefulSet's current revision follows once all pods are updated, as in Kubernetes 1.37.",
+        "StatefulSet web status current*|ControllerRevision *",
+        _completes_on_delete,
+    ),
+    Kept(
+        "Scaling during a rollout keeps the minimum of available pods. Kubernetes may give their places to others.",
+        "Deployment *|ReplicaSet *|Pod *|PodDisruptionBudget *|ResourceQuota *",
+        _keeps_more_available,
     ),
 )
 
 
-def is_kept(path: str, kubernetes: State, knarr: State) -> bool:
-    applying = (each for each in KEPT if any(fnmatchcase(path, pattern) for pattern in each.paths.split("|")))
-    return any(each.when(kubernetes, knarr) for each in applying)
+def unexplained(history: History, knarr: State) -> dict[str, tuple[Any, Any]]:
+    """Kubernetes' and knarr's values after the last step, by path."""
+    return {
+        path: values
+        for path, values in differences(history.states[-1], knarr).items()
+        if not any(each.covers(path) and each.when(history, knarr) for each in PASSING)
+    }
+
+
+def final_reason(history: History, knarr: State) -> str | None:
+    paths = unexplained(history, knarr)
+    return next((each.reason for each in FINAL if all(map(each.covers, paths)) and each.when(history, knarr)), None)

@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 from knarr import Cluster
 
 from tests.oracle.histories.history import History
-from tests.oracle.histories.kept import is_kept
+from tests.oracle.histories.kept import unexplained
 from tests.oracle.histories.stage import Stage, stage
-from tests.oracle.histories.state import Objects, State, differences
+from tests.oracle.histories.state import Objects, State
 
 RUNNING = (
     "daemonset", "deployment", "disruption", "garbage_collector", "job", "job_orphans", "node_lifecycle",
     "persistentvolume_binder", "pod_garbage_collector", "pv_protection", "pvc_protection", "replicaset",
-    "serviceaccount", "statefulset", "taint_eviction",
+    "serviceaccount", "stale_disruption", "statefulset", "taint_eviction",
 )  # fmt: skip
 STAYS_SECONDS = 1.0
 """How long the objects must stay as recorded. Controllers order objects by their creation time, in whole seconds, so
@@ -32,7 +32,7 @@ class Difference(NamedTuple):
     ours: State
 
     def values(self) -> dict[str, tuple[Any, Any]]:
-        return unexplained(self.history.states[-1], self.ours)
+        return unexplained(self.history, self.ours)
 
     def __str__(self) -> str:
         lines = [f"seed {self.history.seed} differs after these steps:"]
@@ -52,10 +52,6 @@ def _brief(value: Any) -> Any:
     return [_brief(each) for each in value] if isinstance(value, list) else value
 
 
-def unexplained(theirs: State, ours: State) -> dict[str, tuple[Any, Any]]:
-    return {path: values for path, values in differences(theirs, ours).items() if not is_kept(path, theirs, ours)}
-
-
 def replay(histories: Sequence[History], patience_seconds: float) -> list[Difference]:
     """The first difference of each sequence that has one. A state counts as final once nothing in the whole cluster has
     changed for patience_seconds."""
@@ -70,12 +66,12 @@ def replay(histories: Sequence[History], patience_seconds: float) -> list[Differ
 
 async def _follow(on: Stage, history: History, patience_seconds: float) -> Difference | None:
     objects = await on.begin(history.seed)
-    for count, (step, theirs) in enumerate(zip(history.steps, history.states, strict=True), 1):
+    for count, step in enumerate(history.steps, 1):
         outcome = {} if await on.execute(objects, step) else {"refused": True}
         while True:
             await _pause(objects)
             ours = objects.state() | outcome
-            if not unexplained(theirs, ours):
+            if not unexplained(history.first(count), ours):
                 break
             if not await _changes(on, objects, patience_seconds):
                 return Difference(history.first(count), ours)

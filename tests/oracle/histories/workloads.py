@@ -12,7 +12,7 @@ from typing import Any
 from tests.oracle.histories import manifests
 from tests.oracle.histories.author import Author, Move
 from tests.oracle.histories.stage import Step
-from tests.oracle.histories.state import CLAIM, OWN, Objects, is_ready, name_of, phase, version
+from tests.oracle.histories.state import CLAIM, OWN, Objects, condition, is_ready, name_of, phase, version
 from tests.oracle.scenarios import Object
 
 BUDGET, QUOTA = "PodDisruptionBudget", "ResourceQuota"
@@ -180,6 +180,9 @@ class Deployment(Workload):
         return {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}}
 
     def moves(self) -> dict[Move, float]:
+        if any(condition(each, "ReplicaFailure") for each in self.objects.all("ReplicaSet")):
+            # A second ReplicaSet would compete for the quota.
+            return {self.quota: 2, self.start: 3, self.end: 2, self.end_one: 1, self.pause: 0.3}
         return super().moves() | {
             self.scale: 3,
             self.new_template: 2.5,
