@@ -16,6 +16,7 @@ use crate::encode::object;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
+use crate::terminating::Lapsed;
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};
 use crate::write::count::stands_at;
@@ -61,11 +62,12 @@ async fn tell_one(
 ) -> Result<(), Status> {
     let object = machinery.parsed.get(entry, key, record)?;
     let names = behavior.counters(&object);
+    let lapsed = lapsed(machinery, entry, key, &object)?;
     let mut missing = Vec::new();
     let mut counters = Vec::with_capacity(names.len());
     for name in names {
         match machinery.get_record(&key_of(&name))? {
-            Some(record) => counters.push(stands_at(&record)),
+            Some(record) => counters.push(stands_at(&record).saturating_sub(lapsed.of(&name)).max(0)),
             None => missing.push(name),
         }
     }
@@ -79,6 +81,30 @@ async fn tell_one(
         machinery.commit(key, record.mod_revision, Some(stored), reads, Extra::default()).await?;
     }
     Ok(())
+}
+
+/// The request for which plugins count a stored object.
+fn creation<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
+    AdmissionRequest {
+        operation: Operation::Create,
+        group: &entry.compiled.group,
+        resource: &entry.compiled.plural,
+        subresource: "",
+        namespace,
+        name: "",
+        user,
+        old: None,
+        suffix: "",
+    }
+}
+
+/// What terminating pods no longer use of the counters that an object shows.
+fn lapsed(machinery: &Machinery, teller: &KindEntry, key: &Bytes, object: &Arc<Value>) -> Result<Lapsed, Status> {
+    let registry = machinery.registry();
+    let Some(pods) = registry.stored("", "pods") else { return Ok(Lapsed::default()) };
+    let (namespace, name) = teller.split_key(key);
+    let read = Read::new(&teller.compiled.group, &teller.compiled.plural, namespace, name);
+    machinery.lapsed(pods, &creation(pods, namespace, &User::default()), &[(read, Some(Arc::clone(object)))])
 }
 
 /// Initializes counters from the existing objects. If a write changes a sum meanwhile, it initializes its counter
@@ -97,17 +123,7 @@ async fn begin(
     let user = User::default();
     let registry = machinery.registry();
     for entry in registry.iter().filter(|entry| entry.compiled.namespaced && entry.compiled.is_stored()) {
-        let request = AdmissionRequest {
-            operation: Operation::Create,
-            group: &entry.compiled.group,
-            resource: &entry.compiled.plural,
-            subresource: "",
-            namespace,
-            name: "",
-            user: &user,
-            old: None,
-            suffix: "",
-        };
+        let request = creation(entry, namespace, &user);
         let reads = entry.compiled.admission_reads(Pass::Count, &request, &Value::Null);
         if !reads.iter().any(|read| read.group == *group && read.resource == *plural) {
             continue;
@@ -116,7 +132,7 @@ async fn begin(
             let value = object::with_metadata(entry, &record.value, record.mod_revision)?;
             for count in entry.compiled.plugins().flat_map(|plugin| plugin.counts(&request, &value, &found)) {
                 if let Some(sum) = sums.get_mut(&count.counter) {
-                    *sum += count.amount;
+                    *sum = sum.saturating_add(count.amount);
                 }
             }
         }

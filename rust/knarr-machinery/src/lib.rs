@@ -28,6 +28,7 @@ pub mod request;
 mod reserve;
 pub mod status;
 mod surroundings;
+mod terminating;
 mod verbs;
 mod write;
 mod written;

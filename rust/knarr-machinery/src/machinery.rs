@@ -28,6 +28,7 @@ use crate::hooks::{Guard, Hooks, Webhooks};
 use crate::quota::Quota;
 use crate::registry::{KindEntry, LOOKED_UP, Registry};
 use crate::status::Status;
+use crate::terminating::TerminatingPods;
 
 /// The parts that a [`Machinery`] needs.
 pub struct Parts {
@@ -54,6 +55,7 @@ pub struct Machinery {
     registry: ArcSwap<Registry>,
     pub(crate) ages: Ages,
     pub(crate) quota: Quota,
+    pub(crate) terminating: Arc<TerminatingPods>,
     /// Objects as protobuf.
     pub(crate) messages: Encoded,
     pub(crate) parsed: Parsed,
@@ -72,6 +74,7 @@ impl Machinery {
         let (webhooks, rng) = (Arc::default(), Arc::new(Mutex::new(parts.rng)));
         Arc::new(Self {
             quota: Quota::new(&*parts.store),
+            terminating: TerminatingPods::of(&*parts.store),
             store: parts.store,
             hub: parts.hub,
             clock: parts.clock,

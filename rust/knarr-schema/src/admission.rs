@@ -16,7 +16,7 @@
 
 #![allow(clippy::result_large_err, reason = "a refusal is rare, and boxing it would be in every plugin's way")]
 
-use knarr_base::User;
+use knarr_base::{User, WallTime};
 use knarr_value::{Str, Value};
 use std::fmt;
 use std::sync::Arc;
@@ -214,6 +214,12 @@ pub trait Plugin: Send + Sync {
     /// called for the new object and the old one, and the write's transaction adds the difference, so that writers do
     /// not conflict. To start a counter, it is called for all objects of the kind in the namespace.
     fn counts(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Vec<Count> {
+        Vec::new()
+    }
+
+    /// The part of [`Self::counts`] that no longer applies to a terminating pod at the time `now`. It stays in the
+    /// counters until the pod is removed, and is subtracted when they are checked or shown.
+    fn lapsed(&self, _request: &AdmissionRequest<'_>, _pod: &Value, _reads: Reads<'_>, _now: WallTime) -> Vec<Count> {
         Vec::new()
     }
 

@@ -10,6 +10,7 @@ mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knarr_base::WallTime;
 use knarr_schema::admission::{AdmissionRequest, Count, Denied, Exceeded, Operation, Pass, Plugin, Read, Reads, all};
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
 use knarr_schema::library::Rule;
@@ -252,10 +253,10 @@ struct ResourceQuota {}
 
 impl Plugin for ResourceQuota {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
-        let is_event = request.resource == "events";
+        let is_event = matches!((request.group, request.resource), ("" | "events.k8s.io", "events"));
         let wanted = match pass {
             Pass::Mutate | Pass::Warn => false,
-            Pass::Validate => is_new_pod(request),
+            Pass::Validate => usage::is_constrained(request, object),
             Pass::Count => !is_event && usage::may_change(request, object),
         };
         if wanted {
@@ -265,7 +266,7 @@ impl Plugin for ResourceQuota {
 
     /// If a quota limits cpu or memory, each container must specify it.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denied> {
-        if !is_new_pod(request) {
+        if !usage::is_constrained(request, pod) {
             return Ok(());
         }
         for quota in all(reads, QUOTAS).filter(|quota| usage::selects(quota, request, pod)) {
@@ -279,27 +280,11 @@ impl Plugin for ResourceQuota {
     }
 
     fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
-        // A deleted quota deletes its counters.
-        let goes = |quota: &Value| {
-            request.operation == Operation::Delete
-                && request.resource == QUOTAS
-                && metadata::name(quota) == request.name
-        };
-        let quotas: Vec<&Value> =
-            all(reads, QUOTAS).filter(|quota| !goes(quota) && usage::selects(quota, request, object)).collect();
-        if quotas.is_empty() {
-            return Vec::new();
-        }
-        let taken = usage::of(request, object);
-        let counts = quotas.into_iter().flat_map(|quota| {
-            let taken = &taken;
-            bounds(quota).filter_map(move |(name, bound)| {
-                let amount = *taken.get(name.as_str())?;
-                let counter = format!("{}{name}", counters_of(quota));
-                Some(Count { counter, amount, max: counted(name, &bound) })
-            })
-        });
-        counts.collect()
+        counts_of(request, object, reads, || usage::of(request, object))
+    }
+
+    fn lapsed(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>, now: WallTime) -> Vec<Count> {
+        counts_of(request, pod, reads, || usage::lapsed(pod, now))
     }
 
     /// Kubernetes reports one quota, with all of its exceeded limits.
@@ -318,6 +303,37 @@ impl Plugin for ResourceQuota {
     }
 }
 
+/// Assigns amounts of an object to the counters of the quotas that apply to it.
+fn counts_of(
+    request: &AdmissionRequest<'_>,
+    object: &Value,
+    reads: Reads<'_>,
+    taken: impl FnOnce() -> usage::Taken,
+) -> Vec<Count> {
+    // A deleted quota deletes its counters.
+    let goes = |quota: &Value| {
+        request.operation == Operation::Delete
+            && (request.group, request.resource) == ("", QUOTAS)
+            && metadata::name(quota) == request.name
+    };
+    let quotas: Vec<&Value> =
+        all(reads, QUOTAS).filter(|quota| !goes(quota) && usage::selects(quota, request, object)).collect();
+    if quotas.is_empty() {
+        return Vec::new();
+    }
+    let taken = &taken();
+    // A status reports what has already happened, so it is counted but never refused.
+    let enforced = request.subresource != "status";
+    let counts = quotas.into_iter().flat_map(|quota| {
+        bounds(quota).filter_map(move |(name, bound)| {
+            let amount = *taken.get(name.as_str())?;
+            let counter = format!("{}{name}", counters_of(quota));
+            Some(Count { counter, amount, max: if enforced { counted(name, &bound) } else { i64::MAX } })
+        })
+    });
+    counts.collect()
+}
+
 /// The limits of a quota that a write would exceed, by name.
 fn exceeded_of<'v>(quota: &'v Value, full: &'v [Exceeded]) -> Vec<(&'v Str, Quantity, &'v Exceeded)> {
     let prefix = counters_of(quota);
@@ -325,8 +341,4 @@ fn exceeded_of<'v>(quota: &'v Value, full: &'v [Exceeded]) -> Vec<(&'v Str, Quan
     let mut found: Vec<_> = bounds(quota).filter_map(|(name, bound)| Some((name, bound, of(name)?))).collect();
     found.sort_by_key(|(name, ..)| *name);
     found
-}
-
-fn is_new_pod(request: &AdmissionRequest<'_>) -> bool {
-    request.resource == "pods" && request.operation == Operation::Create && request.subresource.is_empty()
 }

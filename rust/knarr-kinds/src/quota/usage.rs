@@ -3,17 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use knarr_base::WallTime;
 use knarr_pod::Resources;
 use knarr_pod::qos::class;
 use knarr_pod::resources::{amount, amounts, pod_limits, pod_requests};
 use knarr_schema::admission::{AdmissionRequest, Operation};
 use knarr_schema::rules::{NULL, is_unset};
 use knarr_value::Value;
+use knarr_value::time::Timestamp;
 
 use crate::{list, text};
 
 /// With the names in quotas: cpu in thousandths, everything else in units.
-type Taken = BTreeMap<String, i64>;
+pub type Taken = BTreeMap<String, i64>;
 
 /// How many devices count for a request for all of them.
 const DEVICES_MAX: i64 = 32;
@@ -60,6 +62,29 @@ pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
         _ => {}
     }
     taken
+}
+
+/// What a deleted pod no longer takes once its time is over, because its node may be lost: all but the object count.
+/// As in Kubernetes, the time ends one more grace period after the deletionTimestamp.
+pub fn lapsed(pod_object: &Value, now: WallTime) -> Taken {
+    let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));
+    let grace = pod_object.path(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
+    let end = deleted.into_iter().zip(grace).map(|(at, grace)| at.seconds.saturating_add(grace)).next();
+    let mut taken = Taken::new();
+    if !has_ended(pod_object) && end.is_some_and(|end| now.0 > end.saturating_mul(1_000_000)) {
+        pod(pod_object.get("spec").unwrap_or(&NULL), &mut taken);
+    }
+    taken
+}
+
+/// Whether the containers of a pod must specify what its quotas limit: it is new, resized, or changes its scope.
+pub fn is_constrained(request: &AdmissionRequest<'_>, object: &Value) -> bool {
+    (request.group, request.resource) == ("", "pods")
+        && match (request.operation, request.subresource) {
+            (Operation::Create, "") | (Operation::Update, "resize") => true,
+            (Operation::Update, "") => request.old.is_some_and(|old| has_deadline(old) != has_deadline(object)),
+            _ => false,
+        }
 }
 
 fn has_ended(pod: &Value) -> bool {
@@ -133,7 +158,8 @@ fn devices(spec: &Value, taken: &mut Taken) {
             *devices = count(one).max(*devices);
         }
         for (class, devices) in most {
-            *taken.entry(class).or_default() += devices;
+            let sum = taken.entry(class).or_default();
+            *sum = sum.saturating_add(devices);
         }
     }
 }

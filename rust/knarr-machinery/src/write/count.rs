@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use knarr_base::Revision;
+use knarr_base::limits::TXN_OPS_MAX;
 use knarr_schema::admission::{Exceeded, Operation, Plugin, Reads as Found};
 use knarr_schema::{AdmissionRequest, Pass};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record};
@@ -15,9 +16,13 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
 use crate::status::Status;
+use crate::terminating::Lapsed;
 use crate::write::admit::{admission, denied};
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};
+
+/// The most pods that a write compares one by one. The rest of the transaction is left to other conditions.
+const LAPSED_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
 /// The counter value in a record.
 pub(crate) fn stands_at(record: &Record) -> i64 {
@@ -65,31 +70,47 @@ impl Machinery {
             }
         }
         let mut full = Vec::new();
+        // Looked up only if a limit is reached.
+        let mut lapsed: Option<Lapsed> = None;
         for (counter, (add, max)) in changes.into_iter().filter(|(_, (add, _))| *add != 0) {
             let key = key_of(&counter);
             let record = self.get_record(&key)?;
-            let begun = record.is_some();
-            let used = match &record {
-                Some(record) => stands_at(record),
+            // A counter that has overflowed or is negative is wrong, so the objects are counted again.
+            let known = record.as_deref().map(stands_at).filter(|amount| (0..i64::MAX).contains(amount));
+            let begun = known.is_some();
+            let exact = match known {
+                Some(amount) => i128::from(amount),
                 None => self.count_stored(plugin, &request.kind, admission, (&counter, found), extra)?,
             };
-            if add > 0 && used + add > max {
-                full.push(Exceeded { counter, add, used, max });
+            let [used, sum] = [exact, exact + i128::from(add)].map(|sum| i64::try_from(sum).unwrap_or(i64::MAX));
+            if add > 0 && sum > max && lapsed.is_none() {
+                lapsed = Some(self.lapsed(&request.kind, admission, found)?);
+            }
+            let freed = lapsed.as_ref().map_or(0, |lapsed| lapsed.of(&counter));
+            let room = max.saturating_add(freed);
+            if add > 0 && sum > room {
+                full.push(Exceeded { counter, add, used: used.saturating_sub(freed), max });
                 continue;
             }
-            let shared = begun && self.store.standing().level >= LEVEL_COUNTERS;
+            let too_many = freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > LAPSED_COMPARES_MAX);
+            let shared = begun && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
             if !shared {
-                // The counter does not exist yet, or a member is not upgraded yet: make sure that nobody else counts at
-                // the same time.
+                // The counter does not exist yet, a member is not upgraded yet, or too many pods have lapsed to compare
+                // each: make sure that nobody else counts at the same time.
                 let revision = record.map_or(Revision(0), |record| record.mod_revision);
                 extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision });
-                extra.ops.push(Op::Put { key, value: Bytes::from((used + add).to_string()), lease: 0 });
+                extra.ops.push(Op::Put { key, value: Bytes::from(sum.to_string()), lease: 0 });
                 continue;
             }
             if add > 0 {
-                extra.compare.push(Compare::Room { key: key.clone(), add, max });
+                extra.compare.push(Compare::Room { key: key.clone(), add, max: room });
             }
             extra.ops.push(Op::Add { key, add });
+        }
+        // The removal of a lapsed pod lowers the counter. Its share must not be given away a second time.
+        let pods = lapsed.map(|lapsed| lapsed.pods).filter(|pods| pods.len() <= LAPSED_COMPARES_MAX);
+        for (key, revision) in pods.unwrap_or_default() {
+            extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });
         }
         if full.is_empty() {
             return Ok(());
@@ -106,7 +127,7 @@ impl Machinery {
         admission: &AdmissionRequest<'_>,
         (counter, found): (&str, Found<'_>),
         extra: &mut Extra,
-    ) -> Result<i64, Status> {
+    ) -> Result<i128, Status> {
         let (from, to) = entry.range(admission.namespace);
         let mut records = Vec::new();
         let since = self
@@ -120,7 +141,8 @@ impl Machinery {
         for record in records {
             let counts =
                 plugin.counts(admission, &object::with_metadata(entry, &record.value, record.mod_revision)?, found);
-            sum += counts.iter().filter(|count| count.counter == counter).map(|count| count.amount).sum::<i64>();
+            let own = counts.iter().filter(|count| count.counter == counter);
+            sum += own.map(|count| i128::from(count.amount)).sum::<i128>();
         }
         if self.store.standing().level >= LEVEL_COUNTERS {
             extra.compare.push(Compare::Unchanged { from, to, since });
