@@ -4,6 +4,7 @@ TARGET_KUBECONFIG and RECORD=1 this test writes them)."""
 
 from __future__ import annotations
 
+import base64
 import json
 import os
 import re
@@ -231,3 +232,71 @@ def test_warnings_reach_the_client(target: Target, configure: Configure) -> None
     configure("Validating", ("/warn", lambda _: {"allowed": True, "warnings": ["careful"]}, {}))
     assert create(target).warnings == ['299 - "careful"']
     assert target.http("DELETE", f"{CONFIGMAPS}/a").warnings == ['299 - "careful"']
+
+
+def warn(text: str, allowed: bool = True) -> Any:
+    return lambda _: {"allowed": allowed, "warnings": [text]}
+
+
+@pytest.mark.parametrize("kind", ["Mutating", "Validating"])
+def test_warnings_reach_the_client_with_a_denial(target: Target, configure: Configure, kind: str) -> None:
+    create(target)
+    rules = {"rules": [EVERYTHING | {"resources": ["configmaps", "serviceaccounts/token", "pods/attach"]}]}
+    configure("Mutating", ("/first", warn("one"), rules))
+    configure(kind, ("/second", warn("two"), rules), ("/third", warn("three", allowed=False), rules))
+    space = f"/api/v1/namespaces/{NAMESPACE}"
+    for method, path, body in (
+        ("POST", CONFIGMAPS, config_map("b")),
+        ("PUT", f"{CONFIGMAPS}/a", config_map(a="1")),
+        ("DELETE", f"{CONFIGMAPS}/a", None),
+        ("POST", f"{space}/serviceaccounts/default/token", {"spec": {}}),
+        ("POST", f"{space}/pods/p/attach?stdin=true", None),
+    ):
+        answer = target.http(method, path, body)
+        assert answer.code == 400
+        assert sorted(answer.warnings) == ['299 - "one"', '299 - "three"', '299 - "two"'], f"{method} {path}"
+
+
+def test_an_eviction_is_not_reviewed_as_a_deletion(target: Target, webhook: Webhook, configure: Configure) -> None:
+    path = f"/api/v1/namespaces/{NAMESPACE}/pods"
+    spec = {"schedulerName": "nobody", "containers": [{"name": "c", "image": "i"}]}
+    target.post(path, {"metadata": {"name": "p"}, "spec": spec})
+    writes = {"rules": [EVERYTHING | {"resources": ["pods", "pods/status"]}]}
+    evictions = {"rules": [EVERYTHING | {"resources": ["pods/eviction"]}]}
+    configure("Mutating", ("/change", deny("no"), writes))
+    configure("Validating", ("/check", deny("no"), writes), ("/evict", warn("careful"), evictions))
+    answer = target.http("POST", f"{path}/p/eviction", {"metadata": {"name": "p"}})
+    assert (answer.code, answer.warnings) == (201, ['299 - "careful"'])
+    assert webhook.paths() == ["/evict"]
+    assert target.http("GET", f"{path}/p").code == 404
+
+
+def test_a_webhook_may_answer_with_200_to_206(target: Target, webhook: Webhook, configure: Configure) -> None:
+    configure("Validating", ("/code", allow, {"rules": [EVERYTHING | {"resources": ["configmaps"]}]}))
+    for code, wanted in ((207, 500), (201, 201), (202, 201), (206, 201)):
+        webhook.codes["/code"] = code
+        assert create(target, f"c{code}").code == wanted
+
+
+def patching(patch: Any) -> Any:
+    return lambda _: {"allowed": True, "patchType": "JSONPatch", "patch": patch}
+
+
+LONG_PATCH = json.dumps([{"op": "add", "path": "/data", "value": {"k": "x" * 90}}]).encode()
+
+
+@pytest.mark.parametrize("patch", [base64.encodebytes(LONG_PATCH).decode(), list(LONG_PATCH)], ids=["lines", "bytes"])
+def test_a_patch_may_have_any_form_that_go_reads(target: Target, configure: Configure, patch: Any) -> None:
+    configure("Mutating", ("/form", patching(patch), {"rules": [EVERYTHING | {"resources": ["configmaps"]}]}))
+    assert create(target).json()["data"] == {"k": "x" * 90}
+
+
+def test_an_undecodable_patch_is_a_failure_of_the_webhook(target: Target, configure: Configure) -> None:
+    patches = ["?", [256], *(base64.b64encode(text).decode() for text in (b"[", b'{"op":"add"}', b"[1]"))]
+    rules = {"rules": [EVERYTHING | {"resources": ["configmaps"]}]}
+    optional = rules | {"failurePolicy": "Ignore"}
+    configure("Mutating", *((f"/bad{number}", patching(patch), optional) for number, patch in enumerate(patches)))
+    assert create(target).code == 201
+    configure("Mutating", ("/required", patching("?"), rules))
+    answer = create(target, "b")
+    assert answer.code == 500 and 'failed calling webhook "required.webhooks.example"' in answer.message

@@ -47,6 +47,7 @@ class Webhook:
         self.url = url
         self.ca = ca
         self.answers: dict[str, Answer] = {}
+        self.codes: dict[str, int] = {}  # by path, instead of 200
         self.asked: list[tuple[str, Review]] = []
 
     def on(self, path: str, answer: Answer) -> dict[str, Any]:
@@ -80,7 +81,7 @@ def serving(folder: Path, self_signed: tuple[bytes, bytes] | None = None) -> Ite
             if answer is not None:
                 head = {"apiVersion": review["apiVersion"], "kind": review["kind"]}
                 body = json.dumps(head | {"response": {"uid": review["request"]["uid"]} | answer}).encode()
-            self.send_response(500 if answer is None else 200)
+            self.send_response(500 if answer is None else made.codes.get(path, 200))
             self.send_header("Content-Length", str(len(body)))
             self.send_header("Content-Type", "text/plain" if answer is None else "application/json")
             self.end_headers()

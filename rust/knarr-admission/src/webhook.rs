@@ -76,8 +76,8 @@ pub enum Refused {
     Internal(String),
     /// The same: the webhook could not be asked, or not understood. An optional webhook is then left out.
     Failed(String),
-    /// A Status object by the webhook, with an error's code.
-    Status(Value),
+    /// A Status object by the webhook, with an error's code, and the webhook's warnings.
+    Status(Value, Vec<String>),
 }
 
 /// What a webhook has answered.
@@ -175,7 +175,9 @@ impl Webhook {
             return Err(invalid("webhook response was absent".to_owned()));
         };
         let text = |field: &str| response.get(field).and_then(Value::as_str);
-        let (patch, kind) = (text("patch").filter(|patch| !patch.is_empty()), text("patchType"));
+        let patch = patch_bytes(response.get("patch"));
+        let patch = patch.map_err(|why| self.failed(&format!("failed to call webhook: response.patch: {why}")))?;
+        let (patch, kind) = (Some(&patch[..]).filter(|patch| !patch.is_empty()), text("patchType"));
         if self.version == "v1" {
             let given = text("uid").unwrap_or("");
             if given != uid {
@@ -188,19 +190,18 @@ impl Webhook {
             }
             check_patch(mutating, patch, kind).map_err(|why| invalid(why.to_owned()))?;
         }
-        if response.get("allowed") != Some(&Value::Bool(true)) {
-            return Err(Refused::Status(self.denied(response.get("status"))));
-        }
         let warnings = response.get("warnings").and_then(Value::as_list).unwrap_or_default();
-        let mut admitted =
-            Admitted { warnings: warnings.iter().filter_map(Value::as_str).map(str::to_owned).collect(), patch: None };
+        let warnings = warnings.iter().filter_map(Value::as_str).map(str::to_owned).collect();
+        if response.get("allowed") != Some(&Value::Bool(true)) {
+            return Err(Refused::Status(self.denied(response.get("status")), warnings));
+        }
+        let mut admitted = Admitted { warnings, patch: None };
         let Some(patch) = patch.filter(|_| mutating) else { return Ok(admitted) };
         if let Some(kind) = kind.filter(|kind| *kind != "JSONPatch" && self.version == "v1") {
             return Err(self.failed(&format!("unsupported patch type {}", quote(kind))));
         }
-        let bytes = STANDARD.decode(patch).map_err(|error| Refused::Internal(error.to_string()))?;
-        let patch = json::from_slice(&bytes).map_err(|error| Refused::Internal(error.to_string()))?;
-        admitted.patch = Some(patch).filter(|patch| !patch.is_empty());
+        admitted.patch = operations(patch)
+            .map_err(|why| self.failed(&format!("received undecodable patch in webhook response: {why}")))?;
         Ok(admitted)
     }
 
@@ -234,7 +235,32 @@ impl Webhook {
     }
 }
 
-fn check_patch(mutating: bool, patch: Option<&str>, kind: Option<&str>) -> Result<(), &'static str> {
+/// The bytes of `response.patch`, in the forms that Go reads: base64, which may have line breaks, or a list of numbers.
+fn patch_bytes(given: Option<&Value>) -> Result<Vec<u8>, String> {
+    let byte = |number: &Value| u8::try_from(number.as_i64()?).ok();
+    match given {
+        None | Some(Value::Null) => Ok(Vec::new()),
+        Some(Value::Str(text)) => {
+            STANDARD.decode(text.replace(['\r', '\n'], "")).map_err(|error| format!("illegal base64 data: {error}"))
+        }
+        Some(other) => {
+            let bytes = other.as_list().and_then(|numbers| numbers.iter().map(byte).collect::<Option<Vec<u8>>>());
+            bytes.ok_or_else(|| "must be base64 or a list of bytes".to_owned())
+        }
+    }
+}
+
+/// The operations of a JSON patch; None if it has none.
+fn operations(patch: &[u8]) -> Result<Option<Value>, String> {
+    let patch = json::from_slice(patch).map_err(|error| error.to_string())?;
+    let is_list = patch.as_list().is_some_and(|all| all.iter().all(|one| one.as_map().is_some()));
+    if !is_list && !patch.is_null() {
+        return Err("a JSON patch must be a list of operations".to_owned());
+    }
+    Ok(Some(patch).filter(|patch| !patch.is_empty()))
+}
+
+fn check_patch(mutating: bool, patch: Option<&[u8]>, kind: Option<&str>) -> Result<(), &'static str> {
     match (mutating, patch, kind) {
         (true, Some(_), None) => Err("webhook returned response.patch but not response.patchType"),
         (true, None, Some(_)) => Err("webhook returned response.patchType but not response.patch"),
@@ -307,7 +333,7 @@ mod tests {
         let patch = STANDARD.encode(r#"[{"op":"remove","path":"/a"}]"#);
         let changed = read(true, &format!(r#"{{"uid":"1","allowed":true,"patch":"{patch}","patchType":"JSONPatch"}}"#));
         assert!(changed.is_ok_and(|admitted| admitted.patch.is_some()));
-        let Err(Refused::Status(status)) = read(true, r#"{"uid":"1","allowed":false,"status":{"message":"no"}}"#)
+        let Err(Refused::Status(status, _)) = read(true, r#"{"uid":"1","allowed":false,"status":{"message":"no"}}"#)
         else {
             panic!("it was refused")
         };

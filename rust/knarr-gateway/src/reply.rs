@@ -80,6 +80,7 @@ pub fn status(status: &Status) -> Reply {
     let mut reply = reply(status.code, JSON, ReplyBody::whole(vec![Bytes::from(status.to_json())]));
     let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     retry_after(&mut reply, seconds);
+    warnings(&mut reply, &status.warnings);
     reply
 }
 
@@ -89,21 +90,34 @@ pub fn retry_after(reply: &mut Reply, seconds: u32) {
     }
 }
 
-/// `Warning: 299 - "text"`, one header per warning. Control characters become spaces, because they are not allowed in a
-/// header.
+/// Adds one header per warning.
 pub fn warnings(reply: &mut Reply, warnings: &[String]) {
-    for warning in warnings.iter().take(WARNINGS_MAX) {
-        let text: String = warning.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
-        let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
-        if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{quoted}\"").as_bytes()) {
+    for warning in warning_values(warnings) {
+        if let Ok(value) = HeaderValue::from_bytes(warning.as_bytes()) {
             reply.headers_mut().append(WARNING, value);
         }
     }
 }
 
+/// `299 - "text"` for each warning. Control characters become spaces, because they are not allowed in a header.
+pub(crate) fn warning_values(warnings: &[String]) -> impl Iterator<Item = String> {
+    warnings.iter().take(WARNINGS_MAX).map(|warning| {
+        let text: String = warning.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+        format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+    })
+}
+
 /// An error with only a code and a message, like Kubernetes' internal errors.
 pub(crate) fn failure(code: u16, message: String) -> Status {
-    Status { code, success: false, reason: "".into(), message, details: None, continue_token: String::new() }
+    Status {
+        code,
+        success: false,
+        reason: "".into(),
+        message,
+        details: None,
+        continue_token: String::new(),
+        warnings: Vec::new(),
+    }
 }
 
 /// Marks a response to a request that the server ended to protect itself.

@@ -69,7 +69,8 @@ impl Webhooks for Caller {
             match tokio::time::timeout(timeout, shared.exchange(&target, &url, body)).await {
                 Err(_) => Err(failed("context deadline exceeded".to_owned())),
                 Ok(Err(why)) => Err(failed(why)),
-                Ok(Ok((StatusCode::OK, answer))) => Ok(answer),
+                // The codes that client-go takes for success.
+                Ok(Ok((code, answer))) if (200..=206).contains(&code.as_u16()) => Ok(answer),
                 Ok(Ok((code, answer))) => Err(refusal(code, &answer)),
             }
         });

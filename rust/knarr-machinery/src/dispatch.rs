@@ -22,7 +22,8 @@ impl Machinery {
         let (accept, pretty) = (request.accept, request.options.pretty);
         let kind = Arc::clone(&request.kind);
         let answered = self.ask(request).await;
-        let mut response = answered.unwrap_or_else(|status| answer::status(&status, accept, pretty, Vec::new()));
+        let mut response =
+            answered.unwrap_or_else(|status| answer::status(&status, accept, pretty, status.warnings.clone()));
         if !kind.compiled.deprecation.is_empty() {
             response.warn(&kind.compiled.deprecation);
         }

@@ -108,6 +108,9 @@ pub struct Options {
     /// A write happens only if the leader's term is still this one, because that leader decided on it. Set by a header,
     /// never by the query.
     pub term: Option<Term>,
+    /// The write is a step of a request that webhooks and policies have already admitted, such as an eviction. They are
+    /// not asked again. Only the server sets this.
+    pub reviewed: bool,
     /// The connection of the watches: bookmarks of one connection are due in the same second
     /// ([`knarr_watch::WatchSpec::turn`]).
     pub turn: u32,

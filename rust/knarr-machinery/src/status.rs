@@ -43,6 +43,8 @@ pub struct Status {
     pub details: Option<Box<Details>>,
     /// `metadata.continue`: the token to continue an expired list; empty for all others.
     pub continue_token: String,
+    /// Warnings that were collected before the request failed. They are sent as headers.
+    pub warnings: Vec<String>,
 }
 
 /// The name of a resource in errors: `pods`, `deployments.apps`.
@@ -71,6 +73,7 @@ impl Status {
             message,
             details: details.map(Box::new),
             continue_token: String::new(),
+            warnings: Vec::new(),
         }
     }
 
@@ -123,6 +126,7 @@ impl Status {
             message: String::new(),
             details: Some(Box::new(details)),
             continue_token: String::new(),
+            warnings: Vec::new(),
         }
     }
 
@@ -135,6 +139,7 @@ impl Status {
             message: String::new(),
             details: None,
             continue_token: String::new(),
+            warnings: Vec::new(),
         }
     }
 
@@ -403,6 +408,14 @@ impl Status {
     pub fn with_cause(mut self, reason: &str, message: impl Into<String>, field: &str) -> Self {
         let cause = Cause { reason: reason.to_owned(), message: message.into(), field: field.to_owned() };
         self.details.get_or_insert_default().causes.push(cause);
+        self
+    }
+
+    /// Adds the warnings of earlier steps, before its own.
+    pub fn with_warnings(mut self, earlier: &[String]) -> Self {
+        let known: BTreeSet<&String> = earlier.iter().collect();
+        self.warnings.retain(|own| !known.contains(own));
+        self.warnings.splice(..0, earlier.iter().cloned());
         self
     }
 

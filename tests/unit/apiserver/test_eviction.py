@@ -6,8 +6,9 @@ from __future__ import annotations
 import json
 import ssl
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from http.client import HTTPSConnection
+from http.client import HTTPResponse, HTTPSConnection
 from typing import Any
 
 import pytest
@@ -18,6 +19,8 @@ from knarr.client.kubeconfig import load_kubeconfig
 from knarr.sdk.sync import SyncClient
 
 REFUSED = "Cannot evict pod as it would violate the pod's disruption budget."
+CLOSED = "The disruption budget b does not allow evicting pods currently"
+LONG_AGO = "2020-01-01T00:00:00Z"
 
 
 @pytest.fixture(scope="module")
@@ -55,6 +58,24 @@ def causes(error: ApiError) -> list[str]:
     return [cause["message"] for cause in error.causes() if cause["reason"] == "DisruptionBudget"]
 
 
+def post_eviction(cluster: Cluster, name: str, **options: Any) -> tuple[HTTPResponse, dict[str, Any]]:
+    """The response and its Status. A plain request, because knarr's client would obey Retry-After five times."""
+    pki, server = cluster.kubeconfig.parent / "pki", load_kubeconfig(cluster.kubeconfig).servers[0]
+    context = ssl.create_default_context(cafile=pki / "ca.crt")
+    context.load_cert_chain(pki / "admin.crt", pki / "admin.key")
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}, "deleteOptions": options}
+    with closing(HTTPSConnection(server.removeprefix("https://"), context=context)) as connection:
+        path = f"/api/v1/namespaces/default/pods/{name}/eviction"
+        connection.request("POST", path, json.dumps(eviction), {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        return response, json.load(response)
+
+
+def allowed_condition(status: str, reason: str, message: str = "") -> dict[str, str]:
+    said = {"reason": reason, "message": message, "lastTransitionTime": LONG_AGO}
+    return {"type": "DisruptionAllowed", "status": status} | said
+
+
 def test_an_eviction_takes_one_off_the_budget(client: SyncClient) -> None:
     pod(client, "a")
     pod(client, "b")
@@ -71,18 +92,10 @@ def test_an_eviction_takes_one_off_the_budget(client: SyncClient) -> None:
 
 
 def test_a_budget_that_nobody_has_looked_at_allows_nothing(cluster: Cluster, client: SyncClient) -> None:
-    """With a plain request, because knarr's client would obey Retry-After five times."""
     pod(client, "a")
     budget(client, disruptionsAllowed=1, observedGeneration=0)
-    pki, server = cluster.kubeconfig.parent / "pki", load_kubeconfig(cluster.kubeconfig).servers[0]
-    context = ssl.create_default_context(cafile=pki / "ca.crt")
-    context.load_cert_chain(pki / "admin.crt", pki / "admin.key")
-    eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "a"}})
-    with closing(HTTPSConnection(server.removeprefix("https://"), context=context)) as connection:
-        path = "/api/v1/namespaces/default/pods/a/eviction"
-        connection.request("POST", path, eviction, {"Content-Type": "application/json"})
-        response = connection.getresponse()
-        error = of_status(json.load(response))
+    response, status = post_eviction(cluster, "a")
+    error = of_status(status)
     assert (response.status, response.headers["Retry-After"], error.message) == (429, "10", REFUSED)
     assert causes(error) == ["The disruption budget b is still being processed by the server."]
 
@@ -134,3 +147,83 @@ def test_two_budgets_are_an_error(client: SyncClient) -> None:
     with pytest.raises(ApiError, match="This pod has more than one PodDisruptionBudget") as refused:
         client.evict("a")
     assert refused.value.code == 500
+
+
+def test_the_last_disruption_sets_the_condition(client: SyncClient) -> None:
+    budget(client, disruptionsAllowed=2, conditions=[allowed_condition("True", "SufficientPods")])
+    for name, wanted in (("a", ("True", "SufficientPods")), ("b", ("False", "InsufficientPods"))):
+        pod(client, name)
+        client.evict(name)
+        (condition,) = client.get("pdb", "b").status.conditions
+        assert (condition.status, condition.reason) == wanted
+    assert condition.observedGeneration == 1 and condition.lastTransitionTime != LONG_AGO
+
+
+@pytest.mark.parametrize(
+    ("healthy", "reason", "message", "cause"),
+    [
+        (0, "SyncFailed", "no scale", f"{CLOSED} because it failed sync: no scale"),
+        (0, "Other", "wait", "The disruption budget b needs 1 healthy pods and has 0 currently"),
+        (2, "Other", "wait", f"{CLOSED} (Other): wait"),
+        (2, "InsufficientPods", "", CLOSED),
+    ],
+)
+def test_a_refusal_names_its_cause(client: SyncClient, healthy: int, reason: str, message: str, cause: str) -> None:
+    pod(client, "a")
+    budget(client, currentHealthy=healthy, conditions=[allowed_condition("False", reason, message)])
+    with pytest.raises(TooManyRequests) as refused:
+        client.evict("a")
+    assert causes(refused.value) == [cause]
+
+
+def test_too_many_unconfirmed_evictions_are_refused(client: SyncClient) -> None:
+    pod(client, "a")
+    budget(client, disruptionsAllowed=1, disruptedPods={f"p{number}": LONG_AGO for number in range(2001)})
+    with pytest.raises(Forbidden, match="DisruptedPods map too big") as refused:
+        client.evict("a")
+    assert causes(refused.value) == [f"{CLOSED}: too many pending evictions not confirmed by PDB controller"]
+
+
+def test_concurrent_evictions_use_exactly_the_budget(cluster: Cluster, client: SyncClient) -> None:
+    names = [f"p{number}" for number in range(40)]
+    for name in names:
+        pod(client, name)
+    budget(client, disruptionsAllowed=35)
+    with ThreadPoolExecutor(len(names)) as pool:
+        codes = sorted(pool.map(lambda name: post_eviction(cluster, name)[0].status, names))
+    assert codes == [201] * 35 + [429] * 5
+    assert len(client.list("pods")) == 5
+
+
+@pytest.mark.parametrize(
+    ("options", "code"),
+    [
+        ({"dryRun": ["All"]}, 201),
+        ({"ignoreStoreReadErrorWithClusterBreakingPotential": True}, 422),
+    ],
+)
+def test_options_that_change_nothing(cluster: Cluster, client: SyncClient, options: dict[str, Any], code: int) -> None:
+    pod(client, "a")
+    budget(client, disruptionsAllowed=1)
+    before = client.get("pod", "a"), client.get("pdb", "b")
+    assert post_eviction(cluster, "a", **options)[0].status == code
+    assert (client.get("pod", "a"), client.get("pdb", "b")) == before
+
+
+@pytest.mark.parametrize("precondition", [{"uid": "another"}, {"resourceVersion": "1"}])
+def test_a_failed_precondition_leaves_the_pod(cluster: Cluster, client: SyncClient, precondition: Any) -> None:
+    pod(client, "a")
+    before = client.get("pod", "a")
+    assert post_eviction(cluster, "a", preconditions=precondition)[0].status == 409
+    assert client.get("pod", "a") == before
+
+
+def test_a_repeated_eviction_keeps_the_time_of_the_condition(client: SyncClient) -> None:
+    pod(client, "a")
+    condition = {"type": "DisruptionTarget", "status": "True", "lastTransitionTime": LONG_AGO}
+    client.patch("pod/a", {"status": {"conditions": [condition]}}, subresource="status")
+    client.patch("pod/a", {"metadata": {"finalizers": ["example.com/keep"]}})
+    client.evict("a")
+    (found,) = (one for one in client.get("pod", "a").status.conditions if one.type == "DisruptionTarget")
+    client.patch("pod/a", {"metadata": {"finalizers": None}})
+    assert (found.reason, found.lastTransitionTime) == ("EvictionByEvictionAPI", LONG_AGO)

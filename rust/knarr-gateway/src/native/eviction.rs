@@ -1,13 +1,18 @@
-//! pods/eviction: a deletion that a PodDisruptionBudget may refuse. Source: kubernetes 1.34, `pkg/registry/core/pod/storage/eviction.go`.
+//! pods/eviction: a deletion that a PodDisruptionBudget may refuse. Source: kubernetes 1.37, `pkg/registry/core/pod/storage/eviction.go`.
 //!
 //! An eviction that a budget allows takes one off its `disruptionsAllowed` before the pod is deleted, at the revision that was read: of two
 //! at once one looks again. The controller of the budgets counts anew once it sees the pod go.
+//!
+//! Webhooks and policies are asked about the Eviction, and not about the writes to the pod that follow from it.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{BoxFuture, User};
-use knarr_machinery::{Accept, Options, Request, Resource, Status, Verb};
+use knarr_machinery::{Accept, Cause, Options, Request, Resource, Status, Verb};
+use knarr_schema::FieldError;
 use knarr_value::time::Timestamp;
 use knarr_value::{LabelSelector, Value, value};
 
@@ -21,9 +26,13 @@ const STATUS: Form = Form { api_version: "v1", older: &[], kind: "Status" };
 
 /// Number of retries if others change the pod or its budget meanwhile.
 const TRIES: usize = 20;
+/// The longest pause after a conflict over a budget.
+const PAUSE_MS_MAX: u64 = 500;
 /// Evictions that the disruption controller has not completed yet.
 const DISRUPTED_MAX: usize = 2000;
 const PATCH: &str = "application/strategic-merge-patch+json";
+
+const ALLOWED: &str = "DisruptionAllowed";
 
 const PODS: (&str, &str) = ("", "pods");
 const BUDGETS: (&str, &str) = ("policy", "poddisruptionbudgets");
@@ -35,8 +44,9 @@ impl ColdHandler for Evictions {
         let gateway = self.0.upgrade();
         Box::pin(async move {
             let gateway = gateway.ok_or_else(stopped)?;
-            let evicted = create(&gateway, &request).await;
-            Ok(reply(evicted.and_then(|()| STATUS.encode(&gateway, &request, &created()))))
+            let mut warnings = Vec::new();
+            let evicted = create(&gateway, &request, &mut warnings).await;
+            Ok(reply(evicted.and_then(|()| STATUS.encode(&gateway, &request, &created())), warnings))
         })
     }
 }
@@ -45,7 +55,7 @@ fn created() -> Value {
     value!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201 })
 }
 
-async fn create(gateway: &Gateway, request: &ColdRequest) -> Result<(), Status> {
+async fn create(gateway: &Gateway, request: &ColdRequest, warnings: &mut Vec<String>) -> Result<(), Status> {
     let dry_run = is_dry_run(request)?;
     let mut eviction = EVICTION.decode(gateway, request)?;
     let (namespace, name) = (param(request, "namespace"), param(request, "name"));
@@ -55,7 +65,8 @@ async fn create(gateway: &Gateway, request: &ColdRequest) -> Result<(), Status> 
     }
     let whom = (PODS, "eviction", namespace, name);
     gateway.machinery.admit_asked(&request.user, whom, &mut eviction)?;
-    gateway.review_posted(request, &mut eviction).await?;
+    warnings.extend(gateway.review_posted(request, &mut eviction).await?);
+    reject_unsafe_deletion(&eviction, name)?;
     let mut options = eviction.path(&["deleteOptions"]).filter(|given| !given.is_null()).cloned().unwrap_or_default();
     options.set_path(&["apiVersion"], "v1");
     options.set_path(&["kind"], "DeleteOptions");
@@ -63,6 +74,18 @@ async fn create(gateway: &Gateway, request: &ColdRequest) -> Result<(), Status> 
         options.set_path(&["dryRun"], value!(["All"]));
     }
     evict(&Local { gateway, namespace }, name, options).await
+}
+
+fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
+    const OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+    if eviction.path(&["deleteOptions", OPTION]).and_then(Value::as_bool) != Some(true) {
+        return Ok(());
+    }
+    let field = format!("deleteOptions.{OPTION}");
+    let detail = "can not be set for pod eviction, try after removing the option";
+    let error = FieldError::invalid(field.clone(), Value::Bool(true), detail);
+    let cause = Cause { reason: error.reason.cause().to_owned(), message: error.message(), field };
+    Err(Status::invalid("policy", "Eviction", name, vec![cause]))
 }
 
 async fn evict(local: &Local<'_>, name: &str, options: Value) -> Result<(), Status> {
@@ -103,10 +126,18 @@ fn number(object: &Value, path: &[&str]) -> i64 {
     object.path(path).and_then(Value::as_i64).unwrap_or(0)
 }
 
+fn conditions(object: &Value) -> &[Value] {
+    object.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default()
+}
+
+/// The condition of this type, if it has this status.
+fn condition<'v>(object: &'v Value, kind: &str, status: &str) -> Option<&'v Value> {
+    conditions(object).iter().find(|one| one.str_at(&["type"]) == kind && one.str_at(&["status"]) == status)
+}
+
 /// Whether the pod is not ready, and may be evicted without being counted.
 fn may_go_unhealthy(pod: &Value, budget: &Value) -> bool {
-    let conditions = pod.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
-    if conditions.iter().any(|one| one.str_at(&["type"]) == "Ready" && one.str_at(&["status"]) == "True") {
+    if condition(pod, "Ready", "True").is_some() {
         return false;
     }
     let (healthy, desired) =
@@ -122,6 +153,43 @@ fn refused(why: String, retry_after: u32) -> Status {
 fn processed(budget: &Value) -> Status {
     let name = budget.str_at(&["metadata", "name"]);
     refused(format!("The disruption budget {name} is still being processed by the server."), 10)
+}
+
+/// Why a budget allows no disruption. Its numbers mean nothing if the controller could not compute them.
+fn exhausted(budget: &Value) -> String {
+    let name = budget.str_at(&["metadata", "name"]);
+    let (needs, has) = (number(budget, &["status", "desiredHealthy"]), number(budget, &["status", "currentHealthy"]));
+    let closed = format!("The disruption budget {name} does not allow evicting pods currently");
+    let said = condition(budget, ALLOWED, "False").map(|one| (one.str_at(&["reason"]), one.str_at(&["message"])));
+    match said.filter(|(_, message)| !message.is_empty()) {
+        Some(("SyncFailed", message)) => format!("{closed} because it failed sync: {message}"),
+        _ if has <= needs => format!("The disruption budget {name} needs {needs} healthy pods and has {has} currently"),
+        Some((reason, message)) => format!("{closed} ({reason}): {message}"),
+        None => closed,
+    }
+}
+
+/// Sets the condition of a budget whose last disruption was just taken.
+fn mark_exhausted(budget: &mut Value, now: &str) {
+    let since = condition(budget, ALLOWED, "False").map_or(now, |known| known.str_at(&["lastTransitionTime"]));
+    let own = value!({
+        "type": ALLOWED,
+        "status": "False",
+        "observedGeneration": (number(budget, &["status", "observedGeneration"])),
+        "lastTransitionTime": since,
+        "reason": "InsufficientPods",
+        "message": ""
+    });
+    let others = conditions(budget).iter().filter(|one| one.str_at(&["type"]) != ALLOWED).cloned();
+    let all = Value::List(others.chain([own]).collect());
+    budget.set_path(&["status", "conditions"], all);
+}
+
+/// A random pause that grows with the attempts. A drain evicts all pods of a node at once. Without the pause, they would
+/// all read the same revision of their budget again, and only one of them would succeed in each round.
+fn pause(attempt: usize) -> Duration {
+    let longest = (20 << attempt.min(8)).min(PAUSE_MS_MAX);
+    Duration::from_millis(RandomState::new().hash_one(attempt) % longest)
 }
 
 /// The server's own requests about one namespace.
@@ -165,7 +233,7 @@ impl Local<'_> {
             body: Bytes::from(knarr_value::json::to_vec(body)),
             content_type: content_type.into(),
             accept: Accept::default(),
-            options: Options { user_agent: "knarr".into(), ..Options::default() },
+            options: Options { user_agent: "knarr".into(), reviewed: (group, plural) == PODS, ..Options::default() },
         };
         let answer = machinery.ask(request).await?.body();
         Ok(knarr_value::json::parse(&answer).map_err(Status::internal)?.value)
@@ -192,7 +260,7 @@ impl Local<'_> {
     /// Uses one of a budget's allowed disruptions. Errors: 429 if there is none.
     async fn take(&self, mut budget: Value, pod: &str, dry_run: bool) -> Result<(), Status> {
         let name = budget.str_at(&["metadata", "name"]).to_owned();
-        for _ in 0..TRIES {
+        for attempt in 0..TRIES {
             let allowed = number(&budget, &["status", "disruptionsAllowed"]);
             if number(&budget, &["status", "observedGeneration"]) < number(&budget, &["metadata", "generation"]) {
                 return Err(processed(&budget));
@@ -200,21 +268,29 @@ impl Local<'_> {
             let disrupted = budget.path(&["status", "disruptedPods"]).and_then(Value::as_map);
             if disrupted.is_some_and(|pods| pods.len() > DISRUPTED_MAX) {
                 let why = "DisruptedPods map too big - too many evictions not confirmed by PDB controller";
-                return Err(Status::forbidden(Resource { group: "policy", plural: "poddisruptionbudget" }, &name, why));
+                let cause = format!(
+                    "The disruption budget {name} does not allow evicting pods currently: too many pending evictions \
+                     not confirmed by PDB controller"
+                );
+                let status = Status::forbidden(Resource { group: "policy", plural: "poddisruptionbudget" }, &name, why);
+                return Err(status.with_cause("DisruptionBudget", cause, ""));
             }
             if allowed <= 0 {
-                let status = |field: &str| number(&budget, &["status", field]);
-                let (needs, has) = (status("desiredHealthy"), status("currentHealthy"));
-                let why = format!("The disruption budget {name} needs {needs} healthy pods and has {has} currently");
-                return Err(refused(why, 0));
+                return Err(refused(exhausted(&budget), 0));
             }
             if dry_run {
                 return Ok(());
             }
             budget.set_path(&["status", "disruptionsAllowed"], allowed - 1);
             budget.set_path(&["status", "disruptedPods", pod], self.now());
+            if allowed == 1 {
+                mark_exhausted(&mut budget, &self.now());
+            }
             match self.write(Verb::Update, (BUDGETS, &name, "status"), JSON, &budget).await {
-                Err(status) if status.code == 409 => budget = self.read(BUDGETS, &name).await?,
+                Err(status) if status.code == 409 => {
+                    tokio::time::sleep(pause(attempt)).await;
+                    budget = self.read(BUDGETS, &name).await?;
+                }
                 done => return done.map(drop),
             }
         }
@@ -237,7 +313,7 @@ impl Local<'_> {
         let mut tried = options.clone();
         tried.set_path(&["dryRun"], value!(["All"]));
         self.write(Verb::Delete, (PODS, name, ""), JSON, &tried).await?;
-        let changed = self.disrupt(name, &options).await?;
+        let changed = self.disrupt(pod, &options).await?;
         if !options.str_at(&["preconditions", "resourceVersion"]).is_empty() {
             options.set_path(&["preconditions", "resourceVersion"], changed.str_at(&["metadata", "resourceVersion"]));
         }
@@ -245,14 +321,17 @@ impl Local<'_> {
     }
 
     /// Writes the reason into the pod's status, and returns the updated pod.
-    async fn disrupt(&self, name: &str, options: &Value) -> Result<Value, Status> {
+    async fn disrupt(&self, pod: &Value, options: &Value) -> Result<Value, Status> {
+        let name = pod.str_at(&["metadata", "name"]);
+        let known = condition(pod, "DisruptionTarget", "True").map(|known| known.str_at(&["lastTransitionTime"]));
+        let since = known.filter(|time| !time.is_empty()).map_or_else(|| self.now(), str::to_owned);
         let mut patch = value!({
             "status": {
                 "conditions": [{
                     "type": "DisruptionTarget",
                     "status": "True",
                     "lastProbeTime": null,
-                    "lastTransitionTime": (self.now()),
+                    "lastTransitionTime": since,
                     "reason": "EvictionByEvictionAPI",
                     "message": "Eviction API: evicting"
                 }]

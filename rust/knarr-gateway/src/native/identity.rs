@@ -27,7 +27,9 @@ impl ColdHandler for TokenReviews {
         let gateway = self.0.upgrade();
         Box::pin(async move {
             let gateway = gateway.ok_or_else(stopped)?;
-            Ok(reply(of_token(&gateway, &request).await))
+            let mut warnings = Vec::new();
+            let reviewed = of_token(&gateway, &request, &mut warnings).await;
+            Ok(reply(reviewed, warnings))
         })
     }
 }
@@ -39,8 +41,12 @@ fn of_oneself(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> R
     Ok(())
 }
 
-async fn of_token(gateway: &Gateway, request: &ColdRequest) -> Result<(&'static str, Vec<u8>), Status> {
-    let mut review = admitted(gateway, request, TOKEN_REVIEW).await?;
+async fn of_token(
+    gateway: &Gateway,
+    request: &ColdRequest,
+    warnings: &mut Vec<String>,
+) -> Result<(&'static str, Vec<u8>), Status> {
+    let mut review = admitted(gateway, request, TOKEN_REVIEW, warnings).await?;
     let token = review.str_at(&["spec", "token"]);
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));

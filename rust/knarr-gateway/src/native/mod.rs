@@ -15,6 +15,7 @@ use knarr_value::{Value, protobuf, value};
 
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
+use crate::reply::warning_values;
 
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";
@@ -58,7 +59,9 @@ impl ColdHandler for Native {
         let (gateway, form, answer) = (self.gateway.upgrade(), self.form, self.answer);
         Box::pin(async move {
             let gateway = gateway.ok_or_else(stopped)?;
-            Ok(reply(answered(&gateway, &request, form, answer).await))
+            let mut warnings = Vec::new();
+            let answered = answered(&gateway, &request, form, answer, &mut warnings).await;
+            Ok(reply(answered, warnings))
         })
     }
 }
@@ -68,18 +71,24 @@ async fn answered(
     request: &ColdRequest,
     form: Form,
     answer: Answer,
+    warnings: &mut Vec<String>,
 ) -> Result<(&'static str, Vec<u8>), Status> {
-    let mut object = admitted(gateway, request, form).await?;
+    let mut object = admitted(gateway, request, form, warnings).await?;
     answer(gateway, request, &mut object)?;
     form.encode(gateway, request, &object)
 }
 
 /// The object in a request, after admission.
-async fn admitted(gateway: &Gateway, request: &ColdRequest, form: Form) -> Result<Value, Status> {
+async fn admitted(
+    gateway: &Gateway,
+    request: &ColdRequest,
+    form: Form,
+    warnings: &mut Vec<String>,
+) -> Result<Value, Status> {
     reject_table(request)?;
     is_dry_run(request)?;
     let mut object = form.decode(gateway, request)?;
-    gateway.review_posted(request, &mut object).await?;
+    warnings.extend(gateway.review_posted(request, &mut object).await?);
     Ok(object)
 }
 
@@ -107,8 +116,8 @@ fn stopped() -> String {
     "the server has stopped".to_owned()
 }
 
-/// The result (its content type and bytes), or the error.
-fn reply(answered: Result<(&'static str, Vec<u8>), Status>) -> ColdReply {
+/// The result (its content type and bytes), or the error, with the warnings of admission.
+fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<String>) -> ColdReply {
     let mut headers = Vec::new();
     let (code, content_type, body) = match answered {
         Ok((content_type, body)) => (201, content_type, body),
@@ -117,9 +126,11 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>) -> ColdReply {
             if seconds > 0 {
                 headers.push(("retry-after".to_owned(), seconds.to_string()));
             }
+            warnings.extend_from_slice(&status.warnings);
             (status.code, JSON, status.to_json())
         }
     };
+    headers.extend(warning_values(&warnings).map(|value| ("warning".to_owned(), value)));
     ColdReply { code, content_type: content_type.to_owned(), body: body.into(), headers }
 }
 

@@ -40,7 +40,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
-    let created = store_new(machinery, request, value, options.dry_run, &mut warnings).await?;
+    let created = store_new(machinery, request, value, options.dry_run, &mut warnings).await;
+    let created = created.map_err(|status| status.with_warnings(&warnings))?;
     answer::written(machinery, request, created, warnings).await
 }
 

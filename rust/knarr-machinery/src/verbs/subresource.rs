@@ -81,7 +81,8 @@ pub(crate) async fn create(
         machinery.barrier().await?;
     }
     let warnings = machinery.review_created(entry, subresource, &request.user, &request.options, &mut body).await?;
-    machinery.change(entry, subresource, &body, request.options.term, options.dry_run).await?;
+    let changed = machinery.change(entry, subresource, &body, request.options.term, options.dry_run).await;
+    changed.map_err(|status| status.with_warnings(&warnings))?;
     Ok(answer::status(&Status::created(), request.accept, request.options.pretty, warnings))
 }
 

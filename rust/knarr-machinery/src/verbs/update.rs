@@ -64,6 +64,17 @@ pub(crate) async fn write(
     options: WriteOptions,
     warnings: &mut Vec<String>,
 ) -> Result<Written, Status> {
+    let written = retry(machinery, request, source, options, warnings).await;
+    written.map_err(|status| status.with_warnings(warnings))
+}
+
+async fn retry(
+    machinery: &Machinery,
+    request: &Request,
+    source: &Source,
+    options: WriteOptions,
+    warnings: &mut Vec<String>,
+) -> Result<Written, Status> {
     let entry = &request.kind;
     let key = entry.key(&request.namespace, &request.name);
     let said = warnings.len();

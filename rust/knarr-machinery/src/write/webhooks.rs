@@ -64,7 +64,7 @@ impl Subject<'_> {
             Refused::NoNamespace(why) => denied(*why),
             Refused::BadRequest(why) => Status::bad_request(why),
             Refused::Internal(why) | Refused::Failed(why) => Status::internal(why),
-            Refused::Status(status) => Status::from_value(&status),
+            Refused::Status(status, warnings) => Status::from_value(&status).with_warnings(&warnings),
             Refused::Forbidden(why) => {
                 let resource = Resource { group: &self.resource.group, plural: &self.resource.plural };
                 Status::forbidden(resource, self.attributes(object, None).name, why)
@@ -179,7 +179,7 @@ impl Machinery {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let configured = self.configured();
-        if configured.mutating.is_empty() {
+        if configured.mutating.is_empty() || request.options.reviewed {
             return Ok(());
         }
         let (operation, asked) = match old {
@@ -196,8 +196,7 @@ impl Machinery {
         let mut shown = Some(view.show(value));
         for second in [false, true] {
             rounds.second = second;
-            let round = self.round(&view.subject, &mut shown, old_shown.as_ref(), &settle, &mut rounds);
-            warnings.extend(round.await?);
+            self.round(&view.subject, &mut shown, old_shown.as_ref(), &settle, &mut rounds, warnings).await?;
             if !rounds.changed {
                 return Ok(());
             }
@@ -216,7 +215,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// Asks the mutating webhooks one after another. Returns their warnings.
+    /// Asks the mutating webhooks one after another, and collects their warnings.
     async fn round(
         &self,
         subject: &Subject<'_>,
@@ -224,9 +223,9 @@ impl Machinery {
         old: Option<&Value>,
         settle: Settle<'_>,
         rounds: &mut Rounds,
-    ) -> Result<Vec<String>, Status> {
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Status> {
         let configured = self.configured();
-        let mut warnings = Vec::new();
         for (index, webhook) in configured.mutating.iter().enumerate() {
             if rounds.second && !rounds.again.contains(&index) {
                 continue;
@@ -261,7 +260,7 @@ impl Machinery {
                 rounds.asked.push(index);
             }
         }
-        Ok(warnings)
+        Ok(())
     }
 
     /// Applies a webhook's patch to the object in the version that the webhook has seen.
@@ -288,7 +287,7 @@ impl Machinery {
         old: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        if self.configured().is_empty() {
+        if self.configured().is_empty() || request.options.reviewed {
             return Ok(());
         }
         let operation = match (value, old) {
@@ -320,8 +319,12 @@ impl Machinery {
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
         let mut rounds = Rounds::default();
-        let mut warnings = self.round(subject, object, old, &Ok, &mut rounds).await?;
-        warnings.extend(self.check(subject, object.as_ref(), old).await?);
+        let mut warnings = Vec::new();
+        let changed = self.round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
+        changed.map_err(|status| status.with_warnings(&warnings))?;
+        let checked = self.check(subject, object.as_ref(), old).await;
+        let more = checked.map_err(|status| status.with_warnings(&warnings))?;
+        warnings.extend(more);
         Ok(warnings)
     }
 
@@ -337,7 +340,7 @@ impl Machinery {
         let mut warnings = checked.warnings;
         self.annotate(checked.annotations);
         if let Some(refused) = checked.denied {
-            return Err(denied(refused));
+            return Err(denied(refused).with_warnings(&warnings));
         }
         let asked = configured
             .validating
@@ -352,10 +355,16 @@ impl Machinery {
                 Ok(Answer::FailedOpen) => {
                     self.annotate_failed_open(webhook, "validating", &format!("round_0_index_{index}"))
                 }
-                Err(status) => refusal = refusal.or(Some(status)),
+                Err(mut status) => {
+                    warnings.append(&mut status.warnings);
+                    refusal = refusal.or(Some(status));
+                }
             }
         }
-        refusal.map_or(Ok(warnings), Err)
+        match refusal {
+            Some(status) => Err(status.with_warnings(&warnings)),
+            None => Ok(warnings),
+        }
     }
 
     /// Asks one webhook. None: it does not apply.
