@@ -313,10 +313,11 @@ fn a_pod_follows_a_claim_that_was_bound_on_another_node() {
 }
 
 #[test]
-fn a_pod_waits_until_the_scheduler_has_seen_the_volume_of_its_claim() {
+fn a_node_is_chosen_before_the_volume_is_there() {
     let mut world = waiting("dynamic");
+    assert_eq!(world.round(), NOTHING, "it waits for the claim");
     world.disk("made", "a", "1Gi").bind("data", "made").show("data");
-    assert_eq!(world.decide(), NOTHING);
+    assert_eq!(world.decide(), NOTHING, "it waits until the scheduler has seen the volume");
     assert_eq!(world.round(), ["p on a"]);
 }
 
