@@ -39,7 +39,6 @@ DIFFERENT = (
     r'Pod create probes: .*grpc(.service="<removed>"|=\{\})',
     # Status updates get no warnings.
     r'(Pod|Service) status .*(podIP|ingress.0.ip)="(192.000.2.1|2001:DB8::1)"',
-    r"CSIDriver .*spec.storageCapacity=true",
 )
 
 
@@ -67,9 +66,3 @@ def test_changed_fields_have_the_outcome_that_they_have_in_kubernetes(server: Ta
         if lines != expected[case] and not any(re.match(pattern, f"{kind} {case}") for pattern in DIFFERENT)
     ]
     assert not wrong, "\n".join(wrong)
-
-
-def test_a_driver_that_reports_capacity_gets_a_warning(server: Target) -> None:
-    driver = {"metadata": {"name": "csi.example"}, "spec": {"storageCapacity": True}}
-    (warning,) = server.http("POST", "/apis/storage.k8s.io/v1/csidrivers?dryRun=All", driver).warnings
-    assert "scheduler does not read CSIStorageCapacity" in warning

@@ -5,10 +5,8 @@ from knarr.declare.rules import (
     apply,
     at,
     between,
-    fail,
     immutable,
     is_unset,
-    is_value,
     meta_create,
     meta_update,
     native,
@@ -16,7 +14,6 @@ from knarr.declare.rules import (
     ratchet,
     required,
     unique,
-    when,
 )
 
 _FORMS = ("File", "None", "ReadWriteOnceWithFSType")
@@ -55,10 +52,6 @@ SPEC = TypeRules(
 # The field belongs to a feature of Kubernetes that is off.
 _PERIOD = "spec.nodeAllocatableUpdatePeriodSeconds"
 
-_NO_CAPACITY = (
-    "knarr's scheduler does not read CSIStorageCapacity; a claim moves to another node when provisioning fails"
-)
-
 KIND = Kind(
     group="storage.k8s.io",
     version="v1",
@@ -71,7 +64,6 @@ KIND = Kind(
         at("spec.attachRequired", immutable(), report="attachedRequired"),
         at("spec.volumeLifecycleModes", immutable()),
     ),
-    warnings=(at("spec.storageCapacity", when(is_value(".", True), fail("invalid", _NO_CAPACITY))),),
     generation=("spec",),
     prepare_create=(steps.clear("metadata.generation"), steps.clear(_PERIOD)),
     prepare_update=(steps.clear(_PERIOD, when=is_unset(f"old:{_PERIOD}", pointer=True)),),
