@@ -58,7 +58,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     leaving: dict[str, float] = {}
     for pod in views[Pod].with_field("spec.nodeName", split(key)[1]):
-        if pod.deleted is not None:
+        if pod.deleted is not None and _is_marked(pod):
             continue
         tolerated = seconds_tolerated(pod.tolerations or [], taints)
         if tolerated is None:
@@ -75,16 +75,23 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
+def _is_marked(pod: Pod) -> bool:
+    return (pod.disrupted, pod.disruption) == ("True", _REASON)
+
+
 def _evict(pod: Pod, now: datetime) -> list[Write]:
-    """Write the reason into the pod's status, then delete the pod."""
+    """Write the reason into the pod's status, then delete the pod. One that is terminating gets the reason too, because
+    a Job's podFailurePolicy may ignore the pods of a lost node."""
     target = disruption_target(pod, "True", _REASON, "Taint manager: deleting due to NoExecute taint", now)
     where = (PODS, pod.namespace, pod.name)
     status = {"status": {"conditions": [target]}}
     event = _event(pod, f"Marking for deletion Pod {pod.namespace}/{pod.name}")
     failed = replace(_event(pod, "Cannot mark the pod for deletion: {error}"), type="Warning")
     mark = Write("patch", *where, status, "status", "strategic", uid=pod.uid, missing_ok=True, on_failure=failed)
+    if pod.deleted is not None:
+        return [mark]
     # A pod that is marked does not wait for the status writes of others, which may fail.
-    writes = [] if (pod.disrupted, pod.disruption) == ("True", _REASON) else [mark]
+    writes = [] if _is_marked(pod) else [mark]
     return [*writes, Write("delete", *where, uid=pod.uid, group=len(writes), missing_ok=True, on_success=event)]
 
 

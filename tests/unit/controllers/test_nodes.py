@@ -208,6 +208,20 @@ def test_tolerated_time_starts_when_the_controller_sees_the_taint(added: dict[st
     assert {write.name for write in w.step("taint-eviction", "/n1").writes} == {"leaves"}
 
 
+def test_a_terminating_pod_on_a_tainted_node_is_marked_as_disrupted_once() -> None:
+    w = World(taint_eviction.CONTROLLER)
+    w.put(NODES, {"metadata": {"name": "n1"}, "spec": {"taints": [{"key": "k", "effect": "NoExecute"}]}})
+    metadata = {"name": "p", "namespace": "a", "deletionTimestamp": "2040-01-01T00:00:00Z"}
+    w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1"}})
+    assert [len(w.step("taint-eviction", "/n1").writes) for _ in range(2)] == [1, 0]
+    [target] = w.of(PODS)[0]["status"]["conditions"]
+    assert (target["type"], target["status"], target["reason"]) == (
+        "DisruptionTarget",
+        "True",
+        "DeletionByTaintManager",
+    )
+
+
 def test_a_pod_whose_status_cannot_be_written_does_not_keep_others_on_a_tainted_node() -> None:
     w = World(taint_eviction.CONTROLLER)
     w.put(NODES, {"metadata": {"name": "n1"}, "spec": {"taints": [{"key": "k", "effect": "NoExecute"}]}})
