@@ -311,7 +311,8 @@ def _reclaim_failure(volume: Volume) -> Event | None:
     if policy == "Delete" and provisioner.startswith(_IN_TREE):
         return _event(volume, "VolumeFailedDelete", f"no volume plugin matched name: {provisioner}", "Warning")
     if policy == "Delete" and not provisioner and not volume.get("csi"):
-        text = f'error getting deleter volume plugin for volume "{volume.name}": no deletable volume plugin matched'
+        plugin = "volume plugin" if volume.get("local") else "deletable volume plugin"
+        text = f'error getting deleter volume plugin for volume "{volume.name}": no {plugin} matched'
         return _event(volume, "VolumeFailedDelete", text, "Warning")
     return None
 

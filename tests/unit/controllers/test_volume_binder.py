@@ -387,3 +387,10 @@ def test_a_released_volume_fails_if_nobody_can_reclaim_it(
     status = w.of(VOLUMES)[0]["status"]
     assert status["phase"] == ("Failed" if failure else "Released") and failure in status.get("message", "")
     assert [text for _, text in w.events] == ([status["message"]] if failure else [])
+
+
+def test_a_released_local_volume_fails_with_kubernetes_message() -> None:
+    w = bound(persistentVolumeReclaimPolicy="Delete", hostPath=None, local={"path": "/d"})
+    w.remove(CLAIMS, "a", "c")
+    w.settle()
+    assert w.of(VOLUMES)[0]["status"]["message"].endswith('"v": no volume plugin matched')
