@@ -21,7 +21,7 @@ from collections.abc import Sequence
 
 from bench.processes import exit_on_sigterm
 from tests.oracle.histories import kubernetes
-from tests.oracle.histories.history import SAMPLE, History, write
+from tests.oracle.histories.history import SAMPLE, write
 from tests.oracle.histories.kept import final_reason, unexplained
 from tests.oracle.histories.replay import Difference, replay
 
@@ -61,21 +61,14 @@ def compare(seeds: range) -> int:
 
 
 def record(seeds: range) -> int:
-    """Each sequence is cut before its first step that has several outcomes on Kubernetes, or a kept difference."""
+    """Each sequence is cut before a kept difference. knarr then plays the sample several times, because a step with
+    several outcomes would make the suite flaky."""
     histories = {history.seed: history for history in kubernetes.generate(seeds)}
-
-    def cut(before: History) -> None:
-        histories[before.seed] = histories[before.seed].first(len(before.steps) - 1)
-
-    for run in kubernetes.repeat([*histories.values()] * REPEATS):
-        if run != histories[run.seed].first(len(run.steps)):
-            cut(run)
-    found = replay([*histories.values()] * REPEATS, PATIENCE_SECONDS)
-    different = {each.history.seed: each for each in found if not final_reason(*each)}
-    for each in found:
+    for each in replay([*histories.values()], PATIENCE_SECONDS):
         if final_reason(*each):
-            cut(each.history)
+            histories[each.history.seed] = each.history.first(len(each.history.steps) - 1)
     write(SAMPLE, histories.values())
+    different = {each.history.seed: each for each in replay([*histories.values()] * REPEATS, PATIENCE_SECONDS)}
     for each in different.values():
         print(each)
     print(f"recorded {sum(len(each.steps) for each in histories.values())} steps; {len(different)} sequences differ")

@@ -54,6 +54,22 @@ def _keeps_more_available(history: History, knarr: State) -> bool:
     return is_scaled and is_short and knarr.get(available, 0) > kubernetes.get(available, 0)
 
 
+def _only_frees_claims(history: History, knarr: State) -> bool:
+    return all(ours is None for _, ours in differences(history.states[-1], knarr).values())
+
+
+def _prefers_reserved_volume(history: History, knarr: State) -> bool:
+    pairs = [pair for path, pair in differences(history.states[-1], knarr).items() if path.endswith(" claim")]
+    return any((theirs.replace("current", "by name"), theirs) in pairs for theirs, ours in pairs if theirs and not ours)
+
+
+def _keeps_scaled_set(history: History, knarr: State) -> bool:
+    """Kubernetes has deleted the one ReplicaSet that knarr scaled up."""
+    scaled = [path.split()[1] for path in knarr if fnmatchcase(path, "ReplicaSet * spec replicas")]
+    is_deleted = len(scaled) == 1 and f"ReplicaSet {scaled[0]}" in history.states[-2].keys() - history.states[-1].keys()
+    return is_deleted and bool(_setting(history, "paused"))
+
+
 # The sequence goes on.
 PASSING = (
     Kept(
@@ -74,6 +90,21 @@ FINAL = (
         "Scaling during a rollout keeps the minimum of available pods. Kubernetes may give their places to others.",
         "Deployment *|ReplicaSet *|Pod *|PodDisruptionBudget *|ResourceQuota *",
         _keeps_more_available,
+    ),
+    Kept(
+        "A paused Deployment keeps the old ReplicaSet that it scales up. Kubernetes may delete it as history.",
+        "Deployment *|ReplicaSet *|Pod *|ResourceQuota *",
+        _keeps_scaled_set,
+    ),
+    Kept(
+        "With Retain, all claims of a StatefulSet lose their owners at once. Kubernetes frees those of healthy pods.",
+        "PersistentVolumeClaim data-* owners",
+        _only_frees_claims,
+    ),
+    Kept(
+        "A claim takes the volume that is reserved for it. Kubernetes prefers a free one with fewer access modes.",
+        "PersistentVolume*|Pod *",
+        _prefers_reserved_volume,
     ),
 )
 

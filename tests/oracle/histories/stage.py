@@ -99,6 +99,7 @@ class Stage:
         elif verb == "patch":
             written = await self.http.patch(resource, name, argument, namespace)
         elif verb == "report" and kind == "Node":
+            objects.lost = objects.lost - {name} if argument == "True" else objects.lost | {name}
             status = {"status": {"conditions": [manifests.node_ready(argument)]}}
             written = await self.http.patch(resource, name, status, type="strategic", subresource="status")
         elif verb == "report":

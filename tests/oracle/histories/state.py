@@ -53,8 +53,8 @@ TWIN = re.compile(r"twin-\d+")
 TWIN_NODE = re.compile(r"(?<=NS-)[1-9]\b")
 """Nodes that are all alike have numbers."""
 TIMES = ("startTime", "completionTime", "lastPhaseTransitionTime")
-# Which of these a rollout shows depends on whether a ReplicaSet's status came before or after the Deployment's.
-UNDER_WAY = ("NewReplicaSetCreated", "FoundNewReplicaSet", "ReplicaSetUpdated")
+# Which of these a rollout shows depends on which passing counts of its ReplicaSets the controller happened to see.
+UNDER_WAY = ("NewReplicaSetCreated", "FoundNewReplicaSet", "ReplicaSetUpdated", "DeploymentResumed")
 
 
 def name_of(item: Object) -> str:
@@ -93,9 +93,11 @@ def claim_names(pod: Object) -> list[str]:
 
 
 class Objects:
-    """What the watches have shown of one sequence. changed_at: the last change, on the monotonic clock."""
+    """What the watches have shown of one sequence. changed_at: the last change, on the monotonic clock. lost: the
+    nodes without a kubelet."""
 
     def __init__(self, namespace: str) -> None:
+        self.lost: set[str] = set()
         self.namespace = namespace
         self.by_kind: dict[str, dict[str, Object]] = defaultdict(dict)
         self.changed_at = time.monotonic()
@@ -112,8 +114,7 @@ class Objects:
         return text.replace(self.namespace, OWN)
 
     def has_kubelet(self, pod: Object) -> bool:
-        node = self.get("Node", pod["spec"].get("nodeName", ""))
-        return node is not None and is_ready(node)
+        return "nodeName" in pod["spec"] and pod["spec"]["nodeName"] not in self.lost
 
     def label(self, kind: str, item: Object) -> str:
         """What steps and states call an object."""

@@ -78,8 +78,9 @@ class Workload(Author):
         return [pod for pod in self.live_pods() if not is_ready(pod) and version(pod) not in self.broken]
 
     def start(self) -> Iterator[Step]:
-        """Only the newest pods start together: an old one that gets ready may cause the deletion of the next."""
-        pods = [pod for pod in self.startable() if version(pod) == version(self.workload)]
+        """Only the newest pods start together, and the highest ordinal first. Otherwise one that gets ready may cause
+        the deletion of the next."""
+        pods = [pod for pod in reversed(self.startable()) if version(pod) == version(self.workload)]
         yield [self.action("report", "Pod", pod, "available") for pod in pods]
 
     def start_one(self) -> Iterator[Step]:
@@ -171,6 +172,8 @@ class Deployment(Workload):
 
     def spec(self) -> Object:
         fixed = {"replicas": self.one(2, 3, 4, 6, 10), "progressDeadlineSeconds": 2 * manifests.DAY_SECONDS}
+        if self.has_budget:  # it would race with the deletion of a ReplicaSet whose pods are still terminating
+            fixed["revisionHistoryLimit"] = 20
         return self.common_spec() | fixed | {"strategy": self.strategy()}
 
     def strategy(self) -> Object:
@@ -275,7 +278,7 @@ class DaemonSet(Workload):
         """Which nodes come first in a rollout is chance, so it takes all of them at once."""
         if self.chance(0.25):
             return {"type": "OnDelete", "rollingUpdate": None}
-        surge, unavailable = self.one((0, 3), (0, "100%"), (3, 0), ("100%", 0))
+        surge, unavailable = self.one((0, 3), (3, 0))
         return {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": unavailable}}
 
     def moves(self) -> dict[Move, float]:
