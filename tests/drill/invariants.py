@@ -39,6 +39,8 @@ class Writes:
 
     def excuse(self, command: str, output: str, kept: Collection[str]) -> None:
         """A restore or recovery succeeded. It may lose all but `kept`, if it said so."""
+        if "nothing to recover" in output:
+            return
         if "lost" not in output:
             raise Violation("writes", f"`knarr {command}` did not say what is lost")
         self.required = {name: value for name, value in self.required.items() if name in kept}

@@ -33,6 +33,12 @@ def test_a_restore_may_lose_only_later_writes() -> None:
         writes.check("m1", {})
 
 
+def test_a_recovery_that_had_nothing_to_do_may_lose_nothing() -> None:
+    writes = Writes({"a": "1"})
+    writes.excuse("recover", "m1 is the only master, and it works: there is nothing to recover", ())
+    assert writes.required == {"a": "1"}
+
+
 def test_a_recovery_that_does_not_say_what_is_lost_fails() -> None:
     with pytest.raises(Violation, match="did not say what is lost"):
         Writes().excuse("recover", "m1 is now the only master", ())
