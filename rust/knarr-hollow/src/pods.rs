@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   Pending --start seconds--> Running, Ready --knarr.dev/exit-after seconds--> Succeeded or Failed, if knarr.dev/exit-code is set
-//!      any of them, deletionTimestamp set --> removed
+//!      any of them, deletionTimestamp set --> Failed, if a Job waits for its end --> removed
 //! ```
 //!
 //! For each pod it keeps only a hash of the uid and the last step.
@@ -52,6 +52,7 @@ struct Meta<'a> {
     name: Cow<'a, str>,
     uid: Cow<'a, str>,
     deletion_timestamp: Option<Cow<'a, str>>,
+    finalizers: Vec<Cow<'a, str>>,
     annotations: Option<Annotations<'a>>,
 }
 
@@ -84,11 +85,17 @@ struct Status<'a> {
     phase: Cow<'a, str>,
 }
 
+/// A Job may wait for the final phase of a deleted pod with this finalizer. Other pods are spared that write.
+const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+
 /// The last step for a pod, in the order of the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Starting,
     Ending,
+    Stopping,
     Deleting,
 }
 
@@ -177,10 +184,11 @@ fn next(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option
     let meta = &pod.metadata;
     let path = format!("/api/v1/namespaces/{}/pods/{}", meta.namespace, meta.name);
     let uid = meta.uid.to_string();
-    if meta.deletion_timestamp.is_some() {
-        return Some((Stage::Deleting, Duration::ZERO, Work::Delete { path, uid }));
-    }
+    let is_deleted = meta.deletion_timestamp.is_some();
+    let is_tracked = meta.finalizers.iter().any(|name| name == JOB_TRACKING);
     let (stage, wait, exit) = match &*pod.status.phase {
+        "Pending" | "Running" if is_deleted && is_tracked => (Stage::Stopping, Duration::ZERO, Some(KILLED)),
+        _ if is_deleted => return Some((Stage::Deleting, Duration::ZERO, Work::Delete { path, uid })),
         "Pending" => (Stage::Starting, start, None),
         "Running" => {
             let given = meta.annotations.as_ref()?;
@@ -310,5 +318,13 @@ mod tests {
 
         let (stage, _, body) = decided(&pod("Failed", r#","deletionTimestamp":"2026-01-01T00:00:00Z""#)).expect("work");
         assert_eq!((stage, &body["gracePeriodSeconds"]), (Stage::Deleting, &Value::from(0)));
+    }
+
+    #[test]
+    fn a_deleted_pod_of_a_job_fails_before_it_goes() {
+        let deleted = format!(r#","deletionTimestamp":"2026-01-01T00:00:00Z","finalizers":["{JOB_TRACKING}"]"#);
+        let (stage, _, body) = decided(&pod("Running", &deleted)).expect("work");
+        assert_eq!((stage, &body["status"]["phase"]), (Stage::Stopping, &Value::from("Failed")));
+        assert_eq!(decided(&pod("Failed", &deleted)).expect("work").0, Stage::Deleting);
     }
 }
