@@ -37,7 +37,7 @@ from knarr.controllers._storage.rows import (
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.kits.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
@@ -45,6 +45,7 @@ FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
 _RELEASED: Final = "released.knarr.dev/"  # and a volume's name: an annotation of its Node
 CREATED: Final = "knarr.dev/directory-created"
 _HOST: Final = "kubernetes.io/hostname"
+_CLAIM_UID: Final = "spec.claimRef.uid"
 _PENDING: Final = ("status.phase", "Pending")
 _RECHECK_SECONDS: Final = 60.0
 
@@ -61,7 +62,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a claim or a pod, or /name of a volume or a node."""
+    """key: namespace/name of a claim or a pod, /name of a volume or a node, or /uid of a volume's claim."""
     plan = Plan()
     namespace, name = split(key)
     if not namespace:
@@ -69,6 +70,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             _mark_listed(views, plan, node)
         if (volume := views[Volume].get("", name)) is not None:
             _maintain(views, plan, volume)
+        elif not name.startswith("pvc-"):
+            for volume in views[Volume].with_field(_CLAIM_UID, name):
+                _withdraw_removal(views, plan, volume)
         elif (claim := views[Claim].of_uid(name.removeprefix("pvc-"))) is not None and _needs_volume(views, claim):
             # The volume was deleted before the claim was bound to it, unless the view of claims is behind.
             _make(views, plan, claim)
@@ -253,6 +257,14 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
         plan.writes.append(replace(finish, group=5, missing_ok=True))
 
 
+def _withdraw_removal(views: Views, plan: Plan, volume: Volume) -> None:
+    """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This has a key of its own,
+    because the volume's is busy with that removal."""
+    is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
+    if is_retained and volume.says(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
+        plan.writes.append(replace(_mark_released(node, volume, None, group=0), missing_ok=True))
+
+
 def _host_name(node: Node) -> str:
     return (node.labels or {}).get(_HOST, node.name)
 
@@ -286,7 +298,7 @@ CONTROLLER = Controller(
     account="local-path-provisioner",
     watches=(
         Watch(CLAIMS, Claim, (Itself(),)),
-        Watch(VOLUMES, Volume, (Itself(),)),
+        Watch(VOLUMES, Volume, (Itself(), NamedByField(_CLAIM_UID, fields=("spec",))), indexes=(_CLAIM_UID,)),
         Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=_PENDING),)),
         Watch(
             NODES,

@@ -82,6 +82,22 @@ def test_a_deleted_volume_stays_while_its_folder_cannot_be_removed_until_it_is_r
     assert state(w) == {} and not w.asked
 
 
+def test_a_removal_that_waits_for_its_node_is_withdrawn_when_the_volume_is_retained() -> None:
+    w, name = provisioned()
+    w.remove(CLAIMS, "a", "c")
+    w.step("persistentvolume-binder", "a/c")
+    for write in w.plan("local-path", f"/{name}").writes:
+        if write.group <= 1:  # all before the request to the node
+            w.write(write)
+    assert f"released.knarr.dev/{name}" in w.of(NODES)[0]["metadata"]["annotations"]
+    w.told()
+    change(w, VOLUMES, name, spec=RETAIN)
+    for controller, key in w.told():
+        if key != f"/{name}":  # which is busy
+            w.step(controller, key)
+    assert f"released.knarr.dev/{name}" not in w.of(NODES)[0]["metadata"]["annotations"]
+
+
 def test_a_volume_that_was_freed_is_deleted_without_its_folder() -> None:
     w, name = provisioned()
     w.remove(CLAIMS, "a", "c")

@@ -68,6 +68,7 @@ class Volume(NamedTuple):
     phase: Annotated[str | None, "status.phase"]
     claimed_by: Annotated[str | None, "spec.claimRef.name"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
+    claimed_by_uid: Annotated[str | None, "spec.claimRef.uid"]
 
     def has(self, annotation: str) -> bool:
         return annotation in (self.annotations or {})
