@@ -39,6 +39,22 @@ def _counts_nodes_rightly(state: State) -> bool:
     return len(eligible) == state.get("DaemonSet web status desiredNumberScheduled", 0)
 
 
+def _budget_is_current(state: State) -> bool:
+    replicas = state.get("Deployment web spec replicas") or state.get("StatefulSet web spec replicas")
+    return state.get("PodDisruptionBudget budget status expectedPods") == replicas
+
+
+def _follows_scale_first(history: History, knarr: State) -> bool:
+    budget = [
+        action[3]["spec"]
+        for step in history.steps
+        for action in step
+        if action[:2] == ["create", "PodDisruptionBudget"]
+    ][-1]
+    counts_replicas = not isinstance(budget.get("minAvailable"), int)
+    return counts_replicas and _budget_is_current(knarr) and not _budget_is_current(history.states[-1])
+
+
 def _completes_on_delete(history: History, knarr: State) -> bool:
     def is_complete(state: State) -> bool:
         return state["StatefulSet web status currentRevision"] == state["StatefulSet web status updateRevision"]
@@ -76,6 +92,11 @@ PASSING = (
         "A DaemonSet's status follows a node's taints and labels at once. Kubernetes waits until a pod has to change.",
         "DaemonSet web status *Scheduled|DaemonSet web status number*",
         lambda history, knarr: _counts_nodes_rightly(knarr) and not _counts_nodes_rightly(history.states[-1]),
+    ),
+    Kept(
+        "A budget may follow a scaling before any pod has changed. Kubernetes waits for that.",
+        "PodDisruptionBudget budget status *",
+        _follows_scale_first,
     ),
 )
 
