@@ -13,10 +13,10 @@ use knarr_store::{Cmp, Compare, KeySpace, Op, Record, Txn};
 use knarr_value::{Value, stored};
 
 use crate::encode::object;
+use crate::lapsed::Lapsed;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
-use crate::terminating::Lapsed;
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};
 use crate::write::count::stands_at;

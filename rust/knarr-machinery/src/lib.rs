@@ -21,6 +21,7 @@ mod encode;
 mod expiry;
 mod forms;
 pub mod hooks;
+mod lapsed;
 pub mod machinery;
 mod quota;
 pub mod registry;

@@ -12,11 +12,11 @@ use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record};
 use knarr_value::Value;
 
 use crate::encode::object;
+use crate::lapsed::Lapsed;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
 use crate::status::Status;
-use crate::terminating::Lapsed;
 use crate::write::admit::{admission, denied};
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};

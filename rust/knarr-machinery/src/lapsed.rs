@@ -1,0 +1,56 @@
+//! The part of the counters that pods which are being deleted no longer use.
+//!
+//! A counter is a sum over stored objects and does not depend on the time, so all masters add and subtract the same
+//! amounts. What has lapsed is computed when a counter is checked or shown, and is never stored.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use knarr_base::Revision;
+use knarr_schema::AdmissionRequest;
+use knarr_schema::admission::Reads as Found;
+
+use crate::machinery::Machinery;
+use crate::registry::KindEntry;
+use crate::status::Status;
+
+/// What terminating pods no longer use.
+#[derive(Default)]
+pub(crate) struct Lapsed {
+    amounts: BTreeMap<String, i64>,
+    /// The keys and revisions of these pods.
+    pub pods: Vec<(Bytes, Revision)>,
+}
+
+impl Lapsed {
+    pub fn of(&self, counter: &str) -> i64 {
+        self.amounts.get(counter).copied().unwrap_or(0)
+    }
+}
+
+impl Machinery {
+    /// What has lapsed in the namespace of a request; nothing for other kinds than pods.
+    pub(crate) fn lapsed(
+        &self,
+        entry: &KindEntry,
+        request: &AdmissionRequest<'_>,
+        found: Found<'_>,
+    ) -> Result<Lapsed, Status> {
+        let now = self.clock.wall();
+        let mut lapsed = Lapsed::default();
+        for key in self.terminating.between(entry.range(request.namespace)) {
+            let Some(record) = self.get_record(&key)? else { continue };
+            let pod = self.parsed.get(entry, &key, &record)?;
+            let plugins = entry.compiled.plugins();
+            let counts: Vec<_> = plugins.flat_map(|plugin| plugin.lapsed(request, &pod, found, now)).collect();
+            if !counts.is_empty() {
+                lapsed.pods.push((key, record.mod_revision));
+            }
+            for count in counts {
+                let sum = lapsed.amounts.entry(count.counter).or_default();
+                *sum = sum.saturating_add(count.amount);
+            }
+        }
+        Ok(lapsed)
+    }
+}
