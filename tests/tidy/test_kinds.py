@@ -19,6 +19,7 @@ NATIVES = ROOT / "rust" / "knarr-kinds" / "src"
 ENGINE = [ROOT / "rust" / f"knarr-{crate}" / "src" for crate in ("machinery", "schema", "store", "value", "watch")]
 #: Tables that follow Kubernetes' own, by type: a kind that is missing there is served all the same.
 TABLES = {
+    "rust/knarr-machinery/src/counters.rs": "whose share of a quota lapses: only pods have a grace period",
     "rust/knarr-schema/src/decode/scalar.rs": "what Go calls the types of some fields, in errors",
     "rust/knarr-schema/src/ownership/reset.rs": "what a status update cannot own",
     "rust/knarr-schema/src/rules/meta.rs": "Events own nothing",
