@@ -55,6 +55,11 @@ def _follows_scale_first(history: History, knarr: State) -> bool:
     return counts_replicas and _budget_is_current(knarr) and not _budget_is_current(history.states[-1])
 
 
+def _quota_is_current(state: State) -> bool:
+    pods = (count for path, count in state.items() if re.match(r"Pod .* (Pending|Running)\b", path))
+    return sum(pods) == int(state.get("ResourceQuota quota status used pods", 0))
+
+
 def _completes_on_delete(history: History, knarr: State) -> bool:
     def is_complete(state: State) -> bool:
         return state["StatefulSet web status currentRevision"] == state["StatefulSet web status updateRevision"]
@@ -97,6 +102,11 @@ PASSING = (
         "A budget may follow a scaling before any pod has changed. Kubernetes waits for that.",
         "PodDisruptionBudget budget status *",
         _follows_scale_first,
+    ),
+    Kept(
+        "A quota's usage is exact. Kubernetes can miss a pod that is created while it counts, until it counts again.",
+        "ResourceQuota quota status used pods",
+        lambda history, knarr: _quota_is_current(knarr) and not _quota_is_current(history.states[-1]),
     ),
 )
 

@@ -12,6 +12,7 @@ rollout is a state that lasts. A step is a list of actions, each `[verb, kind, l
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import re
 import time
@@ -28,7 +29,7 @@ from knarr.client.protocol import Preconditions, Resource
 from knarr.client.watch import changes
 
 from tests.oracle.histories import manifests
-from tests.oracle.histories.state import LONG_AGO, OWN, RESOURCES, RETRY, VOLUME, Objects, is_deleted, name_of, phase
+from tests.oracle.histories.state import LONG_AGO, OWN, RESOURCES, VOLUME, Objects, is_deleted, name_of, phase
 from tests.oracle.scenarios import Object
 from tests.polling import until
 
@@ -48,6 +49,7 @@ class Stage:
         self.http = http
         self.changed_at = time.monotonic()
         self._tasks = tasks
+        self._deadlines = itertools.count(manifests.DAY_SECONDS)
         self._running: set[asyncio.Task[None]] = set()
         self._sequences: dict[str, Objects] = {}
         self._revisions = dict.fromkeys(RESOURCES, 0)
@@ -136,13 +138,18 @@ class Stage:
             await self.http.delete(PODS, meta["name"], meta["namespace"], grace_period=0, preconditions=same)
 
     async def _retry_creation(self, objects: Objects) -> None:
-        """A controller that a quota refused tries again after a back-off of up to minutes. Any change ends that."""
-        patch = {"metadata": {"annotations": {RETRY: str(time.monotonic_ns())}}}
-        for kind in ("ReplicaSet", "StatefulSet", "Job"):
+        """A controller that a quota refused tries again after a back-off of up to minutes, or when a field changes
+        that it reads. These changes have no other effect."""
+        outdated = {"status": {"observedGeneration": 0}}
+        deadline = {"spec": {"activeDeadlineSeconds": next(self._deadlines)}}
+        patches = (("ReplicaSet", outdated, "status"), ("StatefulSet", outdated, "status"), ("Job", deadline, ""))
+        for kind, patch, part in patches:
             for item in objects.all(kind):
                 if item["spec"].get("replicas") != 0:
                     with suppress(NotFound):
-                        await self.http.patch(RESOURCES[kind], name_of(item), patch, objects.namespace)
+                        await self.http.patch(
+                            RESOURCES[kind], name_of(item), patch, objects.namespace, subresource=part
+                        )
 
     async def watch(self, resource: Resource, revision: str) -> None:
         async for event in changes(self.http, resource, "", revision):

@@ -47,7 +47,6 @@ RESOURCES = {
 CLAIM, VOLUME = "PersistentVolumeClaim", "PersistentVolume"
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
 INDEX = "batch.kubernetes.io/job-completion-index"
-RETRY = "example.com/retry"
 TWIN = re.compile(r"twin-\d+")
 """Pods with claims of their own that are all alike."""
 TWIN_NODE = re.compile(r"(?<=NS-)[1-9]\b")
@@ -182,7 +181,7 @@ class Objects:
             taints = sorted(f"{each['key']}:{each['effect']}" for each in spec.get("taints") or ())
             return {"taints": taints, "unselected": "sequence" not in meta["labels"]}
         fields = {
-            "annotations": {key: value for key, value in meta.get("annotations", {}).items() if key != RETRY},
+            "annotations": meta.get("annotations", {}),
             "finalizers": sorted(meta.get("finalizers", ())),
             "owners": sorted(f"{each['kind']} {each['name']}" for each in meta.get("ownerReferences", ())),
             "terminating": is_deleted(item),

@@ -195,6 +195,12 @@ class Deployment(Workload):
             self.new_strategy: 0.4,
         }
 
+    def other_replicas(self) -> int:
+        """Under a quota, several ReplicaSets do not grow together."""
+        replicas, now = super().other_replicas(), self.workload["spec"]["replicas"]
+        active = [each for each in self.objects.all("ReplicaSet") if each["spec"]["replicas"]]
+        return min(replicas, now) if self.objects.all(QUOTA) and len(active) > 1 else replicas
+
     def pause(self) -> Iterator[Step]:
         yield self.change(paused=not self.workload["spec"].get("paused"))
 
