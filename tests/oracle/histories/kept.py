@@ -55,9 +55,17 @@ def _follows_scale_first(history: History, knarr: State) -> bool:
     return counts_replicas and _budget_is_current(knarr) and not _budget_is_current(history.states[-1])
 
 
-def _quota_is_current(state: State) -> bool:
-    pods = (count for path, count in state.items() if re.match(r"Pod .* (Pending|Running)\b", path))
-    return sum(pods) == int(state.get("ResourceQuota quota status used pods", 0))
+def _counts_quota_exactly(history: History, knarr: State) -> bool:
+    """Kubernetes shows too few pods, or has therefore admitted one too many."""
+
+    def pods(state: State) -> int:
+        return sum(count for path, count in state.items() if re.match(r"Pod .*\b(Pending|Running)\b", path))
+
+    kubernetes, used = history.states[-1], "ResourceQuota quota status used pods"
+    if used not in kubernetes or pods(knarr) != int(knarr.get(used, -1)):
+        return False
+    is_exceeded = pods(kubernetes) > pods(knarr) >= int(kubernetes["ResourceQuota quota status hard pods"])
+    return is_exceeded or (pods(kubernetes) == pods(knarr) > int(kubernetes[used]))
 
 
 def _completes_on_delete(history: History, knarr: State) -> bool:
@@ -103,15 +111,15 @@ PASSING = (
         "PodDisruptionBudget budget status *",
         _follows_scale_first,
     ),
-    Kept(
-        "A quota's usage is exact. Kubernetes can miss a pod that is created while it counts, until it counts again.",
-        "ResourceQuota quota status used pods",
-        lambda history, knarr: _quota_is_current(knarr) and not _quota_is_current(history.states[-1]),
-    ),
 )
 
 # Later steps would meet other objects, so the sequence ends here.
 FINAL = (
+    Kept(
+        "A quota's usage is exact. Kubernetes can miss a pod that is created while it counts, and then admit more.",
+        "ResourceQuota *|Deployment *|ReplicaSet *|StatefulSet *|Job *|Pod *|PodDisruptionBudget *",
+        _counts_quota_exactly,
+    ),
     Kept(
         "With OnDelete, a StatefulSet's current revision follows once all pods are updated, as in Kubernetes 1.37.",
         "StatefulSet web status current*|ControllerRevision *",
