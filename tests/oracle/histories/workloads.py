@@ -321,7 +321,7 @@ class GradualDaemonSet(DaemonSet):
         return super().moves() | {self.taint: 0, self.cordon: 0, self.lose_node: 0}
 
     def are_available_pods_alike(self) -> bool:
-        return len({version(pod) for pod in self.existing("Pod") if is_ready(pod)}) < 2
+        return len({self.objects.label("Pod", pod) for pod in self.existing("Pod") if is_ready(pod)}) < 2
 
     def new_template(self) -> Iterator[Step]:
         if self.are_available_pods_alike():
