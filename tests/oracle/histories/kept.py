@@ -92,6 +92,22 @@ def _prefers_reserved_volume(history: History, knarr: State) -> bool:
     return any((theirs.replace("current", "by name"), theirs) in pairs for theirs, ours in pairs if theirs and not ours)
 
 
+def _passes_over_unfit_reservation(history: History, knarr: State) -> bool:
+    """Kubernetes' scheduler has given a claim a volume that names it, but lacks one of its access modes."""
+    created = {
+        action[2].removeprefix("NS-"): action[3] for step in history.steps for action in step if action[0] == "create"
+    }
+
+    def is_unfit(volume: str, claim: str) -> bool:
+        offered, wanted = (set(created[name.removeprefix("NS-")]["spec"]["accessModes"]) for name in (volume, claim))
+        return not wanted <= offered
+
+    return all(
+        theirs and ours == theirs.replace("current", "by name") and is_unfit(path.split()[1], theirs.split()[0])
+        for path, (theirs, ours) in differences(history.states[-1], knarr).items()
+    )
+
+
 def _keeps_scaled_set(history: History, knarr: State) -> bool:
     """Kubernetes has deleted the one ReplicaSet that knarr scaled up."""
     scaled = [path.split()[1] for path in knarr if fnmatchcase(path, "ReplicaSet * spec replicas")]
@@ -144,6 +160,11 @@ FINAL = (
         "A claim takes the volume that is reserved for it. Kubernetes prefers a free one with fewer access modes.",
         "PersistentVolume*|Pod *",
         _prefers_reserved_volume,
+    ),
+    Kept(
+        "A volume that names a claim must have its access modes. Kubernetes' scheduler does not check them.",
+        "PersistentVolume * claim",
+        _passes_over_unfit_reservation,
     ),
 )
 
