@@ -49,6 +49,7 @@ class Pod(NamedTuple):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
+    node: Annotated[str | None, "spec.nodeName"]  # not read, but a pod that gets a node has its budget counted again
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:

@@ -321,3 +321,14 @@ def test_it_settles_whatever_fails_and_then_writes_nothing(
     expected, desired, healthy, allowed = counts(w)
     assert healthy == sum(one["status"]["conditions"][0]["status"] == "True" for one in w.of(PODS))
     assert allowed == (max(0, healthy - desired) if expected else 0)
+
+
+def test_a_budget_is_counted_again_when_a_pod_gets_its_node() -> None:
+    w = ScaleWorld()
+    put_budget(w, maxUnavailable=1)
+    put_pod(w, "p", put_owner(w, STATEFUL_SETS, 3), ready=False)
+    w.settle()
+    put_owner(w, STATEFUL_SETS, 4)
+    w.put(PODS, w.of(PODS)[0] | {"spec": {"nodeName": "n1"}})
+    w.settle()
+    assert status(w)["expectedPods"] == 4
