@@ -80,10 +80,15 @@ class GroupWatch:
     def _update(self, **changes: Any) -> None:
         with self._lock:
             self._record = dataclasses.replace(self._record, **changes)
-            if self._record != self._saved:
+            if self._record != self._saved and not self._is_deleted():
                 with suppress(OSError):  # a full disk; an older record only proves less
                     group_record.write(self._config, self._record)
                     self._saved = self._record
+
+    def _is_deleted(self) -> bool:
+        """Whether the whole data directory was deleted. It must not come back."""
+        paths = self._config.paths
+        return not paths.config.exists() and not paths.config_copy.exists()
 
     def _refuse(self, refusal: Refusal) -> None:
         log.error("stopping", extra={"reason": refusal.message})
@@ -125,7 +130,7 @@ class GroupWatch:
     def _check_files(self) -> None:
         """A store goes on writing to files that were deleted, and would acknowledge writes that no start finds."""
         config = self._config
-        if config.store or not config.paths.group.exists():  # a deleted data directory must not come back
+        if config.store or self._is_deleted():
             return
         for _ in range(2):  # one listing may miss a file that is being renamed
             files = store_guard.StoreFiles.of(config)
