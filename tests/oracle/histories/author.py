@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -15,7 +16,7 @@ Move = Callable[[], Iterator[Step]]
 """Yields some steps, or none if it is not possible now. The objects settle after each."""
 
 
-class Author:
+class Author(ABC):
     nodes = "ab"
 
     def __init__(self, seed: int, objects: Objects) -> None:
@@ -23,12 +24,12 @@ class Author:
         self.objects = objects
         self.count = 0
 
-    def opening(self) -> Iterator[Step]:
-        raise NotImplementedError
+    @abstractmethod
+    def opening(self) -> Iterator[Step]: ...
 
+    @abstractmethod
     def moves(self) -> dict[Move, float]:
         """With their weights."""
-        raise NotImplementedError
 
     def steps(self) -> Iterator[Step]:
         """Without end."""

@@ -6,6 +6,7 @@ chance. So either only one claim can take it, or the claims are alike.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Iterator
 
 from tests.oracle.histories import manifests
@@ -28,8 +29,8 @@ class Storage(Author):
             self.provision: 3,
         }
 
-    def is_contested(self, class_name: str, volume_name: str = "") -> bool:
-        raise NotImplementedError
+    @abstractmethod
+    def is_contested(self, class_name: str, volume_name: str = "") -> bool: ...
 
     def unbound(self) -> list[Object]:
         return [claim for claim in self.objects.all(CLAIM) if phase(claim) != "Bound"]

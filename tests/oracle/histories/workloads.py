@@ -6,6 +6,7 @@ outcome.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Iterator
 from typing import Any
 
@@ -33,8 +34,8 @@ class Workload(Author):
         self.has_quota = self.chance(0.25)
         self.toleration_seconds = self.one(0, 0, manifests.DAY_SECONDS)
 
-    def spec(self) -> Object:
-        raise NotImplementedError
+    @abstractmethod
+    def spec(self) -> Object: ...
 
     def opening(self) -> Iterator[Step]:
         yield [["create", self.kind, "web", {"spec": self.spec()}]]

@@ -5,6 +5,7 @@ fail."""
 from __future__ import annotations
 
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime, timedelta
@@ -50,15 +51,15 @@ def node_of(pod: Object) -> str:
     return str(required["nodeSelectorTerms"][0]["matchFields"][0]["values"][0])
 
 
-class History(Lagging):
+class History(Lagging, ABC):
     """With kubelets. running: the pods whose containers they have started and not yet stopped, by uid."""
 
     def __init__(self, controller: Controller, seed: int) -> None:
         super().__init__(controller, seed=seed, check=self.verify)
         self.running: dict[str, Object] = {}
 
-    def verify(self, written: Written) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def verify(self, written: Written) -> None: ...
 
     def others_act(self, chance: float) -> None:
         for pod in self.of(PODS):

@@ -5,18 +5,13 @@ from __future__ import annotations
 from typing import Protocol
 
 from knarr.client.protocol import Resource
+from knarr.controllers._ownership import Row
 from knarr.controllers.runtime.plan import Write
 
 
-class Protected(Protocol):
+class Protected(Row, Protocol):
     """A row with its finalizers."""
 
-    @property
-    def namespace(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def uid(self) -> str: ...
     @property
     def revision(self) -> int: ...
     @property
