@@ -37,6 +37,7 @@ PARTS = {
     "scheduler": "bench.scheduler:measure_decisions",
     "rules": "bench.scheduler:measure_rules",
     "scaling": "bench.limits.scaling:measure",
+    "node-scaling": "bench.limits.scaling:measure_node",
     "isolation": "bench.limits.isolation:measure",
     "logs": "bench.logs.store:measure",
     "logs-idle": "bench.logs.idle:measure",

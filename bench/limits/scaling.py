@@ -1,8 +1,9 @@
 """The server's CPU time for a request, and for one with ten times the input.
 
-usage: python -m bench.limits.scaling [--peer] [PART_OF_A_NAME]
+usage: python -m bench.limits.scaling [--peer | --node [--rounds N]] [PART_OF_A_NAME]
 
 Prints a line for each shape, and last all of them as JSON. Exits with 1 if a shape grows more than 25-fold.
+With --node, it measures what objects cost a node instead. The bounds are then 15-fold, and 100 MB.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from bench.limits import node
 from bench.limits.api import Session, User
 from bench.limits.fields import generated
 from bench.limits.shapes import NAMESPACE, SHAPES, Shape
 from bench.peer import Peer
 from bench.processes import exit_on_sigterm
-from bench.results import Figure
+from bench.results import Figure, column
 from bench.sides import Knarr, Side
 
 ITEMS = 500
@@ -88,13 +90,43 @@ def measure(directory: Path) -> list[Figure]:
     return [Figure(label, unit, {side.name: value}) for label, unit, value in rows]
 
 
+def measure_node(_directory: Path) -> list[Figure]:
+    found, figures = list(node.growths()), []
+    for part in node.shapes():
+        own = [one for one in found if one.part == part]
+        rows = [
+            ("shapes of input", "", float(len(own))),
+            ("CPU time for ten times the input, median", "times", statistics.median(one.factor for one in own)),
+            ("CPU time for ten times the input, worst", "times", max(one.factor for one in own)),
+            ("CPU time at the limit, worst", "ms", max(one.large_ms for one in own)),
+            ("added memory at the limit, worst", "MB", max(one.memory_mb for one in own)),
+        ]
+        figures += column(part, rows)
+    return figures
+
+
+def print_node(only: str, rounds: int) -> int:
+    found = []
+    for one in node.growths(only, rounds):
+        found.append(one)
+        cost = f"{one.small_ms:7.1f} ms {one.large_ms:8.1f} ms {one.factor:5.1f}x {one.memory_mb:5.0f} MB"
+        print(f"{cost} {one.items:7} {one.part}: {one.shape}", flush=True)
+    print(json.dumps([asdict(one) for one in found]))
+    return int(not all(one.is_within_limits for one in found))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--peer", action="store_true", help="measure kube-apiserver")
+    subject = parser.add_mutually_exclusive_group()
+    subject.add_argument("--peer", action="store_true", help="measure kube-apiserver")
+    subject.add_argument("--node", action="store_true", help="measure the agent, the network and the log store")
+    parser.add_argument("--rounds", type=int, default=node.ROUNDS, help="with --node: the least of this many counts")
     parser.add_argument("only", nargs="?", default="")
     arguments = parser.parse_args()
     found = []
     exit_on_sigterm()
+    if arguments.node:
+        return print_node(arguments.only, arguments.rounds)
     with tempfile.TemporaryDirectory(prefix="knarr-scaling-") as directory:
         side = (Peer if arguments.peer else Knarr)(Path(directory) / "cluster")
         with side.running():
