@@ -1,0 +1,185 @@
+"""Pools with a share for each tenant: of concurrent calls, threads, a rate, or an amount such as bytes.
+
+A task names its tenant once, in `TENANT`. The tasks that it starts inherit it, so they get their share without asking.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from collections import Counter, deque
+from collections.abc import AsyncIterator, Callable, Hashable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Generic, ParamSpec, TypeVar
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+TENANT: ContextVar[str] = ContextVar("tenant", default="")
+"""Whom the current task works for; "" is the process itself, which has a share on top of a pool's size."""
+
+
+class _Queues(Generic[T]):
+    """Decides which waiting item runs next: one of the tenant with the fewest running. Equal tenants take turns."""
+
+    def __init__(self, size: int, share: int) -> None:
+        self._size, self._share = size, share
+        self._running: Counter[str] = Counter()
+        self._waiting: dict[str, deque[T]] = {}
+
+    def put(self, tenant: str, item: T) -> None:
+        self._waiting.setdefault(tenant, deque()).append(item)
+
+    def start(self) -> tuple[str, T] | None:
+        running = self._running
+        has_room = running.total() - running[""] < self._size
+        ready = [each for each in self._waiting if running[each] < self._share and (has_room or not each)]
+        if not ready:
+            return None
+        tenant = min(ready, key=running.__getitem__)
+        queue = self._waiting.pop(tenant)
+        item = queue.popleft()
+        if queue:
+            self._waiting[tenant] = queue
+        running[tenant] += 1
+        return tenant, item
+
+    def finish(self, tenant: str) -> None:
+        self._running[tenant] -= 1
+        if not self._running[tenant]:
+            del self._running[tenant]
+
+
+class FairSlots:
+    """A semaphore with `size` slots, of which one tenant holds at most `share`. For one event loop."""
+
+    def __init__(self, size: int, share: int) -> None:
+        self._queues: _Queues[asyncio.Future[None]] = _Queues(size, share)
+
+    @asynccontextmanager
+    async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
+        """tenant: by default the current task's."""
+        tenant = TENANT.get() if tenant is None else tenant
+        granted = asyncio.get_running_loop().create_future()
+        self._queues.put(tenant, granted)
+        self._grant()
+        try:
+            await granted
+            yield
+        finally:
+            granted.cancel()  # no effect once it has the slot
+            if not granted.cancelled():
+                self._queues.finish(tenant)
+                self._grant()
+
+    def _grant(self) -> None:
+        while (started := self._queues.start()) is not None:
+            tenant, waiter = started
+            if waiter.cancelled():
+                self._queues.finish(tenant)
+            else:
+                waiter.set_result(None)
+
+
+class FairThreads(ThreadPoolExecutor):
+    """`size` threads, started on demand, of which the caller's tenant uses at most `share`. A call counts until it
+    returns, even if its caller has left. One that is cancelled while it waits never runs."""
+
+    def __init__(self, size: int, share: int, name: str) -> None:
+        super().__init__(size + share, name)
+        self._queues: _Queues[tuple[Future[Any], Callable[[], object]]] = _Queues(size, share)
+        self._queues_lock = threading.Lock()
+
+    def submit(self, work: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        result: Future[T] = Future()
+        with self._queues_lock:
+            self._queues.put(TENANT.get(), (result, partial(work, *arguments, **keywords)))
+            started = self._queues.start()
+        if started is not None:
+            super().submit(self._run, started)
+        return result
+
+    def _run(self, started: tuple[str, tuple[Future[Any], Callable[[], object]]] | None) -> None:
+        while started is not None:
+            tenant, (result, work) = started
+            if result.set_running_or_notify_cancel():
+                try:
+                    result.set_result(work())
+                except BaseException as error:
+                    result.set_exception(error)
+            with self._queues_lock:
+                self._queues.finish(tenant)
+                started = self._queues.start()
+
+
+class FairRate:
+    """A token bucket for each tenant. Costs may be charged afterwards: a tenant in debt waits. For one event loop."""
+
+    def __init__(self, per_second: float, burst: float, clock: Callable[[], float] = time.monotonic) -> None:
+        self._per_second, self._burst_seconds, self._clock = per_second, burst / per_second, clock
+        self._full_at: dict[str, float] = {}
+        self._lines = FairSlots(size=1 << 30, share=1)
+
+    def charge(self, cost: float) -> None:
+        tenant, now = TENANT.get(), self._clock()
+        if tenant not in self._full_at:
+            self._full_at = {each: at for each, at in self._full_at.items() if at > now}
+        self._full_at[tenant] = max(self._full_at.get(tenant, now), now) + cost / self._per_second
+
+    def delay(self) -> float:
+        """Seconds until the current tenant is out of debt."""
+        return max(self._full_at.get(TENANT.get(), 0.0) - self._burst_seconds - self._clock(), 0.0)
+
+    async def wait(self) -> None:
+        """A tenant's tasks pass in order, and at most one in each round of the event loop."""
+        async with self._lines.hold():
+            await asyncio.sleep(self.delay())
+
+    @asynccontextmanager
+    async def computing(self) -> AsyncIterator[None]:
+        """Wait, and then charge the CPU seconds of a block that awaits nothing."""
+        await self.wait()
+        began = time.thread_time()
+        try:
+            yield
+        finally:
+            self.charge(time.thread_time() - began)
+
+
+class FairAmounts:
+    """An amount of which the holders of one tenant get at most `share`. When all of `size` is taken, each tenant
+    still gets `minimum`."""
+
+    def __init__(self, size: int, share: int, minimum: int = 0) -> None:
+        self.size, self.share, self._minimum = size, share, minimum
+        self._held: dict[tuple[str, Hashable], int] = {}
+        self._used: Counter[str] = Counter()
+        self._total = 0
+
+    def fits(self, tenant: str, more: int) -> bool:
+        used = self._used[tenant] + more
+        return more <= 0 or used <= self._minimum or (used <= self.share and self._total + more <= self.size)
+
+    def held(self, tenant: str, holder: Hashable) -> int:
+        return self._held.get((tenant, holder), 0)
+
+    def request(self, tenant: str, holder: Hashable, amount: int) -> bool:
+        """Set a holder's amount if that fits."""
+        fits = self.fits(tenant, amount - self.held(tenant, holder))
+        if fits:
+            self.set(tenant, holder, amount)
+        return fits
+
+    def set(self, tenant: str, holder: Hashable, amount: int) -> None:
+        """Set a holder's amount, whether or not it fits. 0 releases it."""
+        more = amount - self._held.pop((tenant, holder), 0)
+        self._total += more
+        self._used[tenant] += more
+        if amount:
+            self._held[tenant, holder] = amount
+        if not self._used[tenant]:
+            del self._used[tenant]
