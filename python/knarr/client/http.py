@@ -11,7 +11,7 @@ from __future__ import annotations
 import copy
 import os
 import time
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import cached_property, partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
@@ -281,9 +281,16 @@ class HttpClient:
         return answer
 
     async def stream(
-        self, path: str, *, params: Params | None = None, accept: str = "application/json"
+        self,
+        path: str,
+        *,
+        params: Params | None = None,
+        accept: str = "application/json",
+        on_open: Callable[[], object] = lambda: None,
     ) -> AsyncIterator[bytes]:
+        """on_open: called when the server has accepted the request."""
         chunks = await self.wire.do(self.transport.stream, _with_query(path, params), accept=accept)
+        on_open()
         while (chunk := await self.wire.do(chunks.next)) is not None:
             yield chunk
 

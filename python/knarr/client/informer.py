@@ -23,11 +23,13 @@ import logging
 import random
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from knarr.client.errors import ApiError, Expired, TooManyRequests
+from knarr.client.http import HttpClient
 from knarr.client.protocol import Client, Object, Resource
+from knarr.kits.tasks import report_member
 
 _log = logging.getLogger(__name__)
 
@@ -40,6 +42,8 @@ _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
 _SHORT_MAX: Final = 100  # watches in a row
 _LIVED: Final = 5.0  # seconds after which a watch counts as working
+_FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
+_RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
 
 
 class Sink(Protocol):
@@ -76,7 +80,10 @@ class Informer:
     """Keeps one sink in sync with the server. params: labelSelector, fieldSelector. accept, list_accept: request
     another form (for metadata only, objects and lists have different media types). consistent: the first list must
     have the newest state too. changed_fields: the server may omit modifications that change none of these dotted
-    paths; one that does not know the parameter sends them all."""
+    paths; one that does not know the parameter sends them all.
+
+    While lists or watches keep failing, `error` has the last reason, and so has the health of the supervised task that
+    runs the informer. on_error_change: called when `error` is set or cleared."""
 
     def __init__(
         self,
@@ -93,7 +100,12 @@ class Informer:
         seed: int | None = None,
         consistent: bool = False,
         changed_fields: Sequence[str] = (),
+        on_error_change: Callable[[], object] = lambda: None,
     ) -> None:
+        self.error: ApiError | None = None
+        self._on_error_change = on_error_change
+        self._failing_since: float | None = None
+        self._recovery: asyncio.TimerHandle | None = None
         self._changed_fields = ",".join(changed_fields)
         self._consistent = consistent
         self.resource = resource
@@ -113,6 +125,12 @@ class Informer:
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
+        try:
+            await self._run()
+        finally:
+            self._report(None)
+
+    async def _run(self) -> None:
         while True:
             try:
                 if not self._revision:
@@ -124,11 +142,40 @@ class Informer:
                     self._revision = ""
                     await self._wait(None)
                     continue
-                self.failures += 1
+                self._failed(error)
                 _log.warning(
                     "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}
                 )
                 await self._wait(error.retry_after if isinstance(error, TooManyRequests) else None)
+
+    def _failed(self, error: ApiError) -> None:
+        self.failures += 1
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        if time.monotonic() - self._failing_since >= _FAILING:
+            self.error = error
+            self._report(str(error))
+            self._on_error_change()
+
+    def _opened(self) -> None:
+        if self._failing_since is not None:
+            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._recovered)
+
+    def _recovered(self) -> None:
+        self._failing_since = None
+        if self.error is not None:
+            self.error = None
+            self._report(None)
+            self._on_error_change()
+
+    def _report(self, reason: str | None) -> None:
+        report_member(f"watch/{self.resource.group_resource}", self, reason)
+
+    def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
+        if isinstance(self._client, HttpClient):  # it retries a 429 for seconds, which looks like a quiet watch
+            return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._opened)
+        self._opened()
+        return self._client.stream(self._path, params=params, accept=self._accept)
 
     async def list(self) -> None:
         """List all pages. Like in client-go's reflector, the first request accepts any revision from the server's cache
@@ -162,9 +209,12 @@ class Informer:
         began = time.monotonic()
         self._sink.reset()
         try:
-            async for chunk in self._client.stream(self._path, params=params, accept=self._accept):
+            async for chunk in self._stream(params):
                 self._revision = self._sink.chunk(chunk) or self._revision
+                del chunk  # or every quiet watch would keep its last one
         finally:
+            if self._recovery is not None:
+                self._recovery.cancel()
             if time.monotonic() - began > _LIVED:
                 self._backoff, self._short = _BACKOFF_LIVED, 0
             elif time.monotonic() - began < 1.0:
@@ -192,7 +242,7 @@ class _ParsingSink(ABC):
     def __init__(self, objects: type[Object] = dict) -> None:
         self._decoder = json.JSONDecoder(object_hook=None if objects is dict else objects)
         self._seen: set[tuple[str, str]] = set()
-        self._rest = b""
+        self._rest = bytearray()
 
     @abstractmethod
     def _put(self, item: Object) -> None: ...
@@ -215,12 +265,15 @@ class _ParsingSink(ABC):
         return str(meta.get("resourceVersion") or ""), str(meta.get("continue") or "")
 
     def reset(self) -> None:
-        self._rest = b""
+        self._rest = bytearray()
 
     def chunk(self, body: bytes) -> str:
         from knarr.client.errors import of_status
 
-        *lines, self._rest = (self._rest + body).split(b"\n")
+        self._rest += body
+        if b"\n" not in body:  # a large object comes in many chunks
+            return ""
+        *lines, self._rest = self._rest.split(b"\n")
         revision = ""
         for line in filter(None, lines):
             event = self._decoder.decode(line.decode())

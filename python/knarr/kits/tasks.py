@@ -121,6 +121,16 @@ class TaskHealth:
     def __init__(self, on_change: Callable[[], None] = lambda: None) -> None:
         self.failures: dict[str, TaskFailure] = {}
         self._on_change = on_change
+        self._groups: dict[str, dict[object, TaskFailure]] = {}
+
+    def set_member(self, name: str, member: object, failure: TaskFailure | None) -> None:
+        """For many of a kind under one name, which shows the failure of the first that is still failing."""
+        group = self._groups.setdefault(name, {})
+        if failure is None:
+            group.pop(member, None)
+        else:
+            group[member] = failure
+        self.set(name, next(iter(group.values()), None))
 
     def set(self, name: str, failure: TaskFailure | None) -> None:
         if self.failures.get(name) == failure:
@@ -203,6 +213,12 @@ def report_healthy() -> None:
     """Mark the calling supervised task as working. Cheap enough to call in every round."""
     if (task := _current.get()) is not None:
         task.report(None)
+
+
+def report_member(name: str, member: object, reason: str | None) -> None:
+    """Report on one of several things that the calling supervised task runs, such as a watch. None: it works."""
+    if (task := _current.get()) is not None:
+        task.health.set_member(name, member, None if reason is None else TaskFailure(reason, critical=False))
 
 
 def describe_error(error: BaseException) -> str:
