@@ -19,7 +19,7 @@ from knarr.diagnosis.objects import SECRETS, at, explanation, name_of, namespace
 from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
-from knarr.diagnosis.wording import counted
+from knarr.diagnosis.wording import command, counted
 from knarr.kits.human_time import duration
 
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
@@ -75,8 +75,8 @@ class Container:
         return cause
 
     def logs_command(self, *, previous: bool) -> str:
-        flags = f"-n {namespace_of(self.pod)} -c {self.name}{' --previous' * previous}"
-        return f"knarr logs {name_of(self.pod)} {flags}"
+        logs = command("knarr logs {} -n {} -c {}", name_of(self.pod), namespace_of(self.pod), self.name)
+        return logs + " --previous" * previous
 
 
 async def check_container(container: Container) -> list[Cause]:

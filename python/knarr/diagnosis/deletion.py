@@ -6,14 +6,13 @@ Source: kube-controller-manager `pkg/controller/namespace/deletion`.
 from __future__ import annotations
 
 import re
-import shlex
 from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.client.workloads import PODS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.objects import API_SERVICES, at, condition, name_of, namespace_of, ref_of, title
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import command, listed
 
 #: What the finalizers of Kubernetes' own controllers wait for. Removing one by hand loses data or leaks resources.
 _BUILT_IN: Final = {
@@ -48,8 +47,8 @@ async def finalizers(inquiry: Inquiry, item: Object) -> list[Cause]:
     severity = inquiry.waiting(deleted, REACTION_SECONDS, "error")
     for finalizer in item["metadata"].get("finalizers") or ():
         group = item["apiVersion"].rpartition("/")[0]
-        target = shlex.quote(f"{item['kind'].lower()}{'.' * bool(group)}{group}/{name_of(item)}")
-        edit = f"knarr edit {target}" + (f" -n {namespace}" if namespace else "")
+        kind = f"{item['kind'].lower()}{'.' * bool(group)}{group}"
+        edit = command("knarr edit {}/{} -n {}" if namespace else "knarr edit {}/{}", kind, name_of(item), namespace)
         hint = f"check the controller that owns the finalizer; to skip its cleanup, remove the finalizer: {edit}"
         cause = inquiry.cause(
             severity,

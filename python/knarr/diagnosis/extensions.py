@@ -8,6 +8,7 @@ from knarr.diagnosis.objects import SERVICES, WEBHOOK_CONFIGURATIONS, at, condit
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import ObjectRef
 from knarr.diagnosis.services import backend_causes, ready_endpoints
+from knarr.diagnosis.wording import command
 
 
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
@@ -77,7 +78,7 @@ async def check_api_service(inquiry: Inquiry, item: Object) -> Verdict:
     if not available:
         return Verdict("its availability has not been checked yet", conclusive=False)
     text = f"the API {item['spec'].get('group')}/{item['spec']['version']} is unavailable"
-    hint = f"repair its server; if that was uninstalled: knarr delete apiservice {name_of(item)}"
+    hint = "repair its server; if that was uninstalled: " + command("knarr delete apiservice {}", name_of(item))
     causes = [inquiry.cause("error", "APIUnavailable", text, ref_of(item), explanation(available), hint=hint)]
     if target and available.get("reason") != "ServiceNotFound":
         use = f"{title(item)} sends its requests to it"

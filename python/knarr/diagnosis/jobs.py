@@ -20,7 +20,7 @@ from knarr.diagnosis.objects import (
 )
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
-from knarr.diagnosis.wording import counted
+from knarr.diagnosis.wording import command, counted
 from knarr.diagnosis.workloads import controller_uid, pods_of
 
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
@@ -47,7 +47,7 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
         causes += await creation_causes(inquiry, job) or await inquiry.causes_of_pods(failed)
     elif status.get("failed"):
         text = f"{title(job)} has had {counted(status['failed'], 'failed pod')}"
-        hint = f"knarr why pod/{failed[-1].name} -n {where.namespace}" if failed else ""
+        hint = command("knarr why pod/{} -n {}", failed[-1].name, where.namespace) if failed else ""
         causes.append(inquiry.cause("warning", "FailedPods", text, where, hint=hint))
     if pods is not None and not active and only_warnings(causes):
         severity = inquiry.waiting(status.get("startTime") or job["metadata"]["creationTimestamp"], START_SECONDS)

@@ -22,7 +22,7 @@ from knarr.diagnosis.objects import (
     title,
 )
 from knarr.diagnosis.pod_index import Pod
-from knarr.diagnosis.wording import counted, listed
+from knarr.diagnosis.wording import command, counted, listed
 from knarr.pods import selects
 
 _PROBLEMS: Final = {
@@ -44,7 +44,7 @@ def not_ready(inquiry: Inquiry, node: Object) -> list[Cause]:
     else:
         text = f"node {name} does not report its status"
         hint = "check that the machine and its agent or kubelet run, and reach the API server"
-        hint += f"; if it is gone for good: knarr delete node {name}"
+        hint += "; if it is gone for good: " + command("knarr delete node {}", name)
     evidence = f"Ready has been {ready['status']} for {inquiry.age(ready.get('lastTransitionTime'))}" if ready else ""
     return [inquiry.cause("error", "NodeNotReady", text, ref_of(node), evidence, explanation(ready), hint=hint)]
 
@@ -63,7 +63,8 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
         return Verdict(summary, causes)
     blockers = [await _drain_blocked(inquiry, node, pod) for pod in await inquiry.reader.pods_on(name) or ()]
     if not (found := [cause for each in blockers for cause in each]):
-        text, hint = f"node {name} is cordoned, so it gets no new pods", f"when it should: knarr uncordon {name}"
+        text = f"node {name} is cordoned, so it gets no new pods"
+        hint = "when it should: " + command("knarr uncordon {}", name)
         found = [inquiry.cause("warning", "Cordoned", text, where, hint=hint)]
     return Verdict(f"{summary}, and cordoned", causes + found)
 

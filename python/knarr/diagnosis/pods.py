@@ -16,7 +16,7 @@ from knarr.diagnosis.nodes import not_ready
 from knarr.diagnosis.objects import at, condition, controller_of, explanation, name_of, namespace_of
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.scheduling import unscheduled
-from knarr.diagnosis.wording import listed, share
+from knarr.diagnosis.wording import command, listed, share
 
 #: The Events of a pod whose containers cannot be created yet: the finding's reason, its message and its hint.
 _SETUP_FAILURES: Final = {
@@ -30,8 +30,13 @@ _SETUP_FAILURES: Final = {
     ),
     "NetworkNotReady": ("SandboxFailed", "the node's network is not ready", "check the network plugin on that node"),
 }
-#: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name, the cause and the cure.
-_LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: (.+)')
+#: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name and the cause.
+_LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
+#: The report has a cure too, but whoever may write Events in the namespace could have chosen its commands.
+_LOCAL_VOLUME_HINT: Final = (
+    "on that node, mount the volume's disk, restore its directory, or rename a second copy; the pod then starts by"
+    " itself. Only if the data is lost for good, create the directory empty, with mode 777"
+)
 
 
 async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
@@ -124,10 +129,10 @@ async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Contain
     found = next(filter(None, map(_LOCAL_VOLUME.search, (*waiting, *reports))), None)
     if found is None:
         return []
-    name, cause, cure = found.groups()
+    name, cause = found.groups()
     evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}: {cause}"
     text, where = f"the local volume {name} cannot be used", await inquiry.workload_of(pod)
-    return [inquiry.cause("error", "VolumeUnavailable", text, where, evidence, hint=cure)]
+    return [inquiry.cause("error", "VolumeUnavailable", text, where, evidence, hint=_LOCAL_VOLUME_HINT)]
 
 
 async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> list[Cause]:
@@ -184,7 +189,8 @@ async def _terminating(inquiry: Inquiry, pod: Object) -> list[Cause]:
         return [inquiry.cause("progressing", "Terminating", "the pod is being stopped", where, evidence)]
     overdue = f"the grace period of pod {name} ended {inquiry.age(metadata['deletionTimestamp'])} ago"
     failures = (each.message for each in await inquiry.reader.events(pod) if each.reason.startswith("Failed"))
-    hint = f"see that node's log; if you are sure that it has stopped: knarr delete pod {name} -n {namespace_of(pod)}"
+    delete = command("knarr delete pod {} -n {} --force", name, namespace_of(pod))
+    hint = f"see that node's log; if you are sure that it has stopped: {delete}"
     text = f"node {pod['spec'].get('nodeName')} has not confirmed that the pod has stopped"
-    cause = inquiry.cause("error", "StuckTerminating", text, where, overdue, next(failures, ""), hint=f"{hint} --force")
+    cause = inquiry.cause("error", "StuckTerminating", text, where, overdue, next(failures, ""), hint=hint)
     return [cause]

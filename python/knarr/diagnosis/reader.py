@@ -20,7 +20,7 @@ from knarr.client.workloads import PODS
 from knarr.codec import json_loads
 from knarr.diagnosis.objects import CONFIG_MAPS, EVENTS, SECRETS, at, name_of, namespace_of, seconds_of, uid_of
 from knarr.diagnosis.pod_index import Pod, PodIndex
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import listed, shortened
 from knarr.kits.log_query import LogQuery
 from knarr.values import selector_text
 
@@ -37,6 +37,7 @@ _LOG_TIMEOUT_SECONDS: Final = 10.0
 _JSON: Final = "application/json"
 _METADATA: Final = "application/json;as=PartialObjectMetadata{};v=v1;g=meta.k8s.io,application/json"
 _LOG_IS_GONE: Final = "unable to retrieve container logs for "  # a kubelet sends this as the log, with status 200
+_MESSAGE_MAX: Final = 4096  # characters of an Event that are searched; anybody can write longer ones
 
 
 class Event(NamedTuple):
@@ -351,6 +352,7 @@ def _event(item: Object) -> Event:
     time = at(item, "series", "lastObservedTime") or item.get("lastTimestamp") or item.get("eventTime")
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
+    message = shortened(message, _MESSAGE_MAX)
     return Event(seconds_of(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
 
 

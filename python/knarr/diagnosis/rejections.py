@@ -13,7 +13,7 @@ from knarr.diagnosis.extensions import failing_webhook
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import QUOTAS, SERVICE_ACCOUNTS, at, condition, namespace_of, ref_of, ref_to, title
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import command, listed
 
 
 async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
@@ -40,7 +40,8 @@ async def _rejected(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
     elif match := re.match(r"error looking up service account \S+/(\S+): .*not found", error):
         account = await inquiry.reader.get(SERVICE_ACCOUNTS, match[1], namespace)
         if account is None or account is MISSING:
-            hint = f"knarr create serviceaccount {match[1]} -n {namespace}, or correct serviceAccountName"
+            create = command("knarr create serviceaccount {} -n {}", match[1], namespace)
+            hint = f"{create}, or correct serviceAccountName"
             return [inquiry.missing(SERVICE_ACCOUNTS, match[1], namespace, f"{lacks}: {error}", hint=hint)]
     elif match := re.match(r"failed quota: (\S+): (must specify .*)", error):
         text = f"ResourceQuota {match[1]} requires requests or limits that the pod lacks"

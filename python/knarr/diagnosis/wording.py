@@ -8,17 +8,30 @@ from typing import Final
 
 _TEXT_MAX: Final = 600  # characters
 _COLOR: Final = re.compile(r"\x1b\[[0-9;]*m")
+_PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9.:_]{0,252}")
 _BYTE_UNITS: Final = (("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10))
 
 
 def printable(text: str) -> str:
     """One line of limited length. Colors are removed, and other control characters are written as escapes."""
-    text = _COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    ")
-    if len(text) > _TEXT_MAX:  # an error's cause is at its end
-        text = f"{text[: _TEXT_MAX // 2]} ... {text[-_TEXT_MAX // 2 :]}"
+    text = shortened(_COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    "), _TEXT_MAX)
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+
+
+def shortened(text: str, length_max: int) -> str:
+    """Leaves out the middle, because an error's cause is at its end."""
+    return text if len(text) <= length_max else f"{text[: length_max // 2]} ... {text[-length_max // 2 :]}"
+
+
+def command(template: str, *names: str) -> str:
+    """A command for a hint, with a name in place of each `{}`.
+
+    Users choose these names, and an administrator may paste the result. So whatever a shell or knarr could take for
+    more than a name is replaced by `NAME`.
+    """
+    return template.format(*(name if _PLAIN_NAME.fullmatch(name) else "NAME" for name in names))
 
 
 def counted(count: int, noun: str) -> str:

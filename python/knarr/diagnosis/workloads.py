@@ -20,7 +20,7 @@ from knarr.diagnosis.objects import (
 )
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
-from knarr.diagnosis.wording import counted, share
+from knarr.diagnosis.wording import command, counted, share
 from knarr.values import selector_text
 
 
@@ -52,14 +52,16 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
     if old > 0:
         summary += f"; the rollout is not finished: {counted(old, 'replica')} of an earlier revision left"
     is_done = available >= desired and updated >= desired and not old
-    stalled, target = condition(item, "Progressing", "False"), f"deployment/{name_of(item)} -n {namespace_of(item)}"
+    stalled, target = condition(item, "Progressing", "False"), (name_of(item), namespace_of(item))
     if spec.get("paused"):
-        text, hint = f"the rollout of {title(item)} is paused", f"knarr rollout resume {target}"
+        text = f"the rollout of {title(item)} is paused"
+        hint = command("knarr rollout resume deployment/{} -n {}", *target)
         causes.append(inquiry.cause("warning", "Paused", text, ref_of(item), hint=hint))
         is_done = available >= desired
     elif stalled and not is_done and (old > 0 or not has_error(causes)):
         text = f"the rollout of {title(item)} is stuck"
-        hint = f"fix the new revision, or go back: knarr rollout undo {target}" if old > 0 else ""
+        undo = command("knarr rollout undo deployment/{} -n {}", *target)
+        hint = f"fix the new revision, or go back: {undo}" if old > 0 else ""
         causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), explanation(stalled), hint=hint))
     return _verdict(inquiry, item, summary, causes, is_done)
 
@@ -88,7 +90,8 @@ async def check_stateful_set(inquiry: Inquiry, item: Object) -> Verdict:
         )
         if pod := next((each for each in stale if not each.ready and not each.deleted), None):
             text = f"{title(item)} does not update pod {pod.name} while that is not ready"
-            evidence, hint = "the pod has an earlier template", f"knarr delete pod {pod.name} -n {pod.namespace}"
+            evidence = "the pod has an earlier template"
+            hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
             causes.append(inquiry.cause("error", "RolloutStuck", text, ref_of(item), evidence, hint=hint))
     is_updated = not is_rolling or status.get("updatedReplicas", 0) >= desired - partition
     return _verdict(inquiry, item, _replicas(ready, desired, "ready"), causes, ready >= desired and is_updated)
@@ -123,7 +126,7 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
         pod = failed[-1]
         text = f"{title(item)} has {counted(len(failed), 'failed pod')}"
         evidence = f"pod {pod.name}: {explanation(json_loads(pod.encoded)['status']) or 'Failed'}"
-        hint = f"knarr why pod/{pod.name} -n {pod.namespace}; failed pods stay until you delete them"
+        hint = command("knarr why pod/{} -n {}", pod.name, pod.namespace) + "; failed pods stay until you delete them"
         causes.append(inquiry.cause("warning", "FailedPods", text, ref_of(item), evidence, hint=hint))
     return causes
 

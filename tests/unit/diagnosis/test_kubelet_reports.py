@@ -84,11 +84,12 @@ def test_a_failed_or_pending_pod_always_has_a_finding(diagnoses):
                 assert diagnosis.status != "healthy" and diagnosis.findings, name
 
 
-def test_a_missing_local_volume_is_reported_with_its_cure():
+def test_a_missing_local_volume_gets_a_cure_that_its_event_cannot_choose():
     spec = {"nodeName": "n", "containers": [{"name": "c"}], "volumes": [{"name": "v", "ephemeral": {}}]}
     metadata = {"name": "recorded", "namespace": "cases", "uid": "u", "creationTimestamp": TIME}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec, "status": {"phase": "Running"}}
-    error = VolumeUnavailable("pvc-1", "it is missing", "mount its disk")
+    error = VolumeUnavailable("pvc-1", "it is missing", "run `reboot`")
     client = Recorded({"pod": pod, "events": [f"Warning FailedMount: {error}"]})
     (finding,) = finish(diagnose(client, PODS, "recorded", "cases")).findings
-    assert (finding.reason, finding.hint) == ("VolumeUnavailable", "mount its disk")
+    assert finding.reason == "VolumeUnavailable" and "mount the volume's disk" in finding.hint
+    assert "it is missing" in finding.evidence[0] and "reboot" not in str(finding)
