@@ -20,7 +20,7 @@ import shutil
 import tarfile
 import tempfile
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -31,11 +31,13 @@ NAMED, REF_NAMED = "io.containerd.image.name", "org.opencontainers.image.ref.nam
 DOCKER = "application/vnd.docker."
 MANIFEST, CONFIG = f"{DOCKER}distribution.manifest.v2+json", f"{DOCKER}container.image.v1+json"
 LAYER = f"{DOCKER}image.rootfs.diff.tar"
+ZSTD_LAYER = "application/vnd.oci.image.layer.v1.tar+zstd"
+MANIFESTS = ("application/vnd.oci.image.manifest.v1+json", MANIFEST)
 INDEXES = ("application/vnd.oci.image.index.v1+json", f"{DOCKER}distribution.manifest.list.v2+json")
 DOCUMENT_BYTES_MAX = 8 << 20
 """The largest manifest or configuration; containerd's own limit."""
-COMPRESSED: dict[bytes, Any] = {b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
-ZSTD = b"\x28\xb5\x2f\xfd"
+GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
+COMPRESSED: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
 PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The architectures whose images a machine runs, its own first."""
 SAVE = "create one with `docker save NAME:TAG`"
@@ -56,14 +58,27 @@ class Part(NamedTuple):
 
 @dataclass(frozen=True)
 class Packed:
-    """An image in an archive. target: what its name refers to. manifest and config: for this machine."""
+    """An image in an archive, for this machine."""
 
     name: str
-    target: Descriptor
-    manifest: Descriptor
+    documents: tuple[Descriptor, ...]
+    """Its indexes, if it has any, and then its manifest."""
     config: Descriptor
     layers: tuple[Descriptor, ...]
-    diff_ids: tuple[str, ...]
+    diff_ids: tuple[str, ...] = ()
+
+    @property
+    def target(self) -> Descriptor:
+        """What its name refers to."""
+        return self.documents[0]
+
+    @property
+    def manifest(self) -> Descriptor:
+        return self.documents[-1]
+
+    @property
+    def blobs(self) -> tuple[Descriptor, ...]:
+        return (*self.documents, self.config, *self.layers)
 
 
 class Archive:
@@ -90,10 +105,6 @@ class Archive:
         for at in range(part.offset, end, size):
             yield os.pread(self._file.fileno(), min(size, end - at), at)
 
-    def whole(self, size: int) -> Iterator[bytes]:
-        """The whole file, uncompressed, in pieces of `size` bytes."""
-        yield from self.pieces(Part(os.fstat(self._file.fileno()).st_size), size)
-
     def read(self, part: Part) -> bytes:
         """A whole blob."""
         return b"".join(self.pieces(part, part.size or 1))
@@ -107,6 +118,21 @@ class Archive:
         if digest_of(data) != descriptor["digest"]:
             raise self._broken(f"{descriptor['digest']} has other contents")
         return json.loads(data)
+
+    def check_blobs(self, image: Packed) -> None:
+        """Read a whole image, and compare its blobs with their digests and sizes. Raises ArchiveError."""
+        if image.manifest["mediaType"] not in MANIFESTS:
+            raise self._broken(f"the manifest of {image.name} has an unknown type")
+        if any(blob.get("size") != self.blobs[blob["digest"]].size for blob in image.blobs):
+            raise self._broken(f"a part of {image.name} has the wrong size")
+        for digest in {layer["digest"] for layer in image.layers}:
+            if self._digest(self.blobs[digest], "sha512" if digest.startswith("sha512:") else "sha256") != digest:
+                raise self._broken(f"{digest} has other contents")
+
+    def with_new_manifest(self, image: Packed) -> Packed:
+        """The same configuration and layers, under a manifest that is made here."""
+        parts = (self.blobs[layer["digest"]] for layer in image.layers)
+        return self._image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
 
     def fill(self) -> None:
         """Read everything but the layers. Raises ArchiveError."""
@@ -146,8 +172,8 @@ class Archive:
         return json.loads(self.read(part)) if part is not None and part.size <= DOCUMENT_BYTES_MAX else None
 
     def _image(self, name: str, target: Descriptor) -> Packed:
-        manifest = self._for_this_machine(name, target)
-        document = self.document(manifest)
+        documents = self._for_this_machine(name, target)
+        document = self.document(documents[-1])
         config = self.document(document["config"])
         if (made_for := config.get("architecture", "")) not in processors():
             raise self._foreign(name, made_for)
@@ -157,44 +183,53 @@ class Archive:
         for layer in layers:
             if layer["digest"] not in self.blobs or self.blobs[layer["digest"]].size != layer["size"]:
                 raise self._broken(f"layer {layer['digest']} is missing")
-        return Packed(name, plain(target), manifest, document["config"], layers, tuple(config["rootfs"]["diff_ids"]))
+        return Packed(name, documents, document["config"], layers, tuple(config["rootfs"]["diff_ids"]))
 
-    def _for_this_machine(self, name: str, target: Descriptor) -> Descriptor:
-        """The manifest itself, or that of an index which is for this processor and is in the archive."""
+    def _for_this_machine(self, name: str, target: Descriptor) -> tuple[Descriptor, ...]:
+        """The documents from the target down to the manifest that is for this processor and is in the archive."""
         if target["mediaType"] not in INDEXES:
-            return plain(target)
+            return (plain(target),)
         entries = self.document(target)["manifests"]
         for processor in processors():
             for entry in entries:
                 where = entry.get("platform") or {"architecture": processor}
                 if where["architecture"] == processor and entry["digest"] in self.blobs:
-                    return self._for_this_machine(name, entry)
+                    return (plain(target), *self._for_this_machine(name, entry))
         kinds = {(entry.get("platform") or {}).get("architecture", "unknown") for entry in entries} - {"unknown"}
         raise self._foreign(name, " and ".join(sorted(kinds)) or "no processor")
 
     def _converted(self, saved: Mapping[str, Any]) -> Descriptor:
         """Make the manifest of an image in `docker save`'s format, whose files have other names than their digests."""
-        part = self._part(saved["Config"])
-        data = self.read(part)
+        return self._new_manifest(self._part(saved["Config"]), map(self._part, saved["Layers"]))
+
+    def _new_manifest(self, config: Part, layers: Iterable[Part]) -> Descriptor:
+        if config.size > DOCUMENT_BYTES_MAX:
+            raise self._broken("an image's configuration is too large")
+        data = self.read(config)
         diff_ids = json.loads(data)["rootfs"]["diff_ids"]
         manifest = {
             "schemaVersion": 2,
             "mediaType": MANIFEST,
-            "config": self._add(CONFIG, digest_of(data), part),
-            "layers": [self._layer(name, diff_id) for name, diff_id in zip(saved["Layers"], diff_ids, strict=True)],
+            "config": self._add(CONFIG, digest_of(data), config),
+            "layers": [self._layer(part, diff_id) for part, diff_id in zip(layers, diff_ids, strict=True)],
         }
         data = json.dumps(manifest, separators=(",", ":")).encode()
         return self._add(MANIFEST, digest_of(data), Part(len(data), data=data))
 
-    def _layer(self, name: str, diff_id: str) -> Descriptor:
+    def _layer(self, part: Part, diff_id: str) -> Descriptor:
         """The digest of a layer that is not compressed is in the configuration. containerd verifies it."""
-        part = self._part(name)
-        if next(self.pieces(part, 2), b"") != b"\x1f\x8b":
-            return self._add(LAYER, diff_id, part)
-        summed = hashlib.sha256()
+        start = next(self.pieces(part, len(ZSTD)), b"")
+        if start.startswith(GZIP):
+            return self._add(f"{LAYER}.gzip", self._digest(part), part)
+        if start == ZSTD:
+            return self._add(ZSTD_LAYER, self._digest(part), part)
+        return self._add(LAYER, diff_id, part)
+
+    def _digest(self, part: Part, algorithm: str = "sha256") -> str:
+        summed = hashlib.new(algorithm)
         for piece in self.pieces(part, 1 << 20):
             summed.update(piece)
-        return self._add(f"{LAYER}.gzip", f"sha256:{summed.hexdigest()}", part)
+        return f"{algorithm}:{summed.hexdigest()}"
 
     def _part(self, name: str) -> Part:
         part = self._names.get(posixpath.normpath(name))
@@ -215,8 +250,8 @@ class Archive:
         return ArchiveError(message, f"build or pull it with --platform linux/{own}")
 
 
-def read(path: Path) -> Archive:
-    """The archive in a file, which may be compressed. Raises ArchiveError, and OSError if the file cannot be read."""
+def read(path: Path, *, decompress: bool = True) -> Archive:
+    """The archive in a file. Raises ArchiveError, and OSError if the file cannot be read."""
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes it)
     try:
         start = os.pread(file.fileno(), 8, 0)
@@ -224,10 +259,12 @@ def read(path: Path) -> Archive:
             raise ArchiveError(f"{path} is compressed with zstd, which is not supported", "unpack it with `zstd -d`")
         for magic, opened in COMPRESSED.items():
             if start.startswith(magic):
+                if not decompress:
+                    raise ArchiveError(f"{path} is compressed", "unpack it")
                 file = _unpacked(file, opened)
         archive = Archive(file, str(path))
         archive.fill()
-    except (tarfile.TarError, EOFError, ValueError, LookupError, TypeError, AttributeError) as error:
+    except (tarfile.TarError, EOFError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         file.close()
         raise ArchiveError(f"{path} is not an image archive: {error or 'it is empty'}", SAVE) from None
     except BaseException:

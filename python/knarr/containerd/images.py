@@ -13,19 +13,20 @@ from __future__ import annotations
 
 import asyncio
 import json
-import tarfile
 import uuid
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from google.protobuf import field_mask_pb2
 
+from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
-from .archive import INDEXES, NAMED, REF_NAMED, Archive, Descriptor, Packed, digest_of, full_name, processors, read
+from .archive import INDEXES, Archive, Descriptor, Packed, digest_of, full_name, processors, read
 from .errors import AlreadyExists, Error, NotFound
 
 if TYPE_CHECKING:
@@ -89,8 +90,8 @@ async def _load(client: Client, archive: Archive, image: Packed, sent: _Sender) 
     await sent.blob(image.config, {f"{SNAPSHOT}.{client.snapshotter}": chain[-1]} if chain else {})
     references = {f"{CONTENT}.l.{number}": layer["digest"] for number, layer in enumerate(image.layers)}
     await sent.blob(image.manifest, {f"{CONTENT}.config": image.config["digest"], **references})
-    if image.target != image.manifest:
-        await sent.blob(image.target, {f"{CONTENT}.m.0": image.manifest["digest"]})
+    for child, index in pairwise(reversed(image.documents)):
+        await sent.blob(index, {f"{CONTENT}.m.0": child["digest"]})
 
 
 class _Sender:
@@ -236,42 +237,11 @@ async def export(client: Client, name: str) -> AsyncIterator[bytes]:
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target
     documents, manifest = await _manifest(client, target)
-    annotations = {NAMED: name, REF_NAMED: name.rpartition(":")[2]}
-    index = {
-        "schemaVersion": 2,
-        "mediaType": INDEXES[0],
-        "manifests": [{**documents[0], "annotations": annotations}],
-    }
-    blobs = [*documents, manifest["config"], *manifest["layers"]]
-    saved = {
-        "Config": _path(manifest["config"]["digest"]),
-        "RepoTags": [name],
-        "Layers": [_path(layer["digest"]) for layer in manifest["layers"]],
-    }
-    for file, document in (
-        ("oci-layout", {"imageLayoutVersion": "1.0.0"}),
-        ("index.json", index),
-        ("manifest.json", [saved]),
-    ):
-        data = json.dumps(document).encode()
-        yield _entry(file, len(data)) + data + _padding(len(data))
-    for digest, size in {blob["digest"]: blob["size"] for blob in blobs}.items():
-        yield _entry(_path(digest), size)
+    image = Packed(name, tuple(documents), manifest["config"], tuple(manifest["layers"]))
+    yield layout.listing([image])
+    for digest, size in {blob["digest"]: blob["size"] for blob in image.blobs}.items():
+        yield layout.blob_header(digest, size)
         async for answer in client.content.read(digest=digest):
             yield answer.data
-        yield _padding(size)
-    yield bytes(2 * tarfile.BLOCKSIZE)
-
-
-def _path(digest: str) -> str:
-    return f"blobs/{digest.replace(':', '/')}"
-
-
-def _entry(name: str, size: int) -> bytes:
-    entry = tarfile.TarInfo(name)
-    entry.size, entry.mode = size, 0o644
-    return entry.tobuf(tarfile.GNU_FORMAT)
-
-
-def _padding(size: int) -> bytes:
-    return bytes(-size % tarfile.BLOCKSIZE)
+        yield layout.padding(size)
+    yield layout.END

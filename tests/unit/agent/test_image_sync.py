@@ -4,6 +4,10 @@ nodes."""
 from __future__ import annotations
 
 import asyncio
+import gzip
+import io
+import json
+import tarfile
 from collections.abc import AsyncIterator
 from itertools import chain, repeat
 from pathlib import Path
@@ -11,6 +15,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent import AgentError
+from knarr.agent.images.store import DockerStore
 from knarr.agent.images.sync import Entry, Known, LoadedImages, entries, url_of, verify
 from knarr.agent.images.sync_status import transfers_of
 from knarr.containerd import ArchiveError
@@ -52,6 +57,80 @@ def test_an_archive_of_another_node_must_hold_the_image(tmp_path: Path) -> None:
     for wrong in (Entry("knarr.dev/b:1", image.target["digest"]), Entry("knarr.dev/a:1", "sha256:0")):
         with pytest.raises(ArchiveError, match="another image"):
             verify(path, wrong)
+
+
+def packed(path, name="r.io/web:1"):
+    made = Archive()
+    made.image(name, [made.layer(lambda tar: add_file(tar, "name", name.encode()))])
+    made.write(path)
+    with read(path) as archive:
+        return archive.images[0]
+
+
+def files_of(data):
+    with tarfile.open(fileobj=io.BytesIO(data)) as tar:
+        return {member.name: tar.extractfile(member).read() for member in tar}
+
+
+def append(path, files):
+    with tarfile.open(path, "a") as tar:
+        for name, data in files.items():
+            add_file(tar, name, data)
+
+
+async def test_docker_gets_only_the_image_that_was_checked(tmp_path):
+    """Docker's classic store loads what manifest.json names, and the check reads index.json."""
+    packed(path := tmp_path / "web.tar")
+    packed(other := tmp_path / "other.tar", "r.io/db:1")
+    original, sent = files_of(path.read_bytes()), {}
+    append(path, {name: data for name, data in files_of(other.read_bytes()).items() if name != "index.json"})
+
+    async def complete(_path, _query, body):
+        sent.update(files_of(b"".join([piece async for piece in body])))
+
+    await DockerStore(AsyncMock(complete=complete)).load(path)
+    assert sent.keys() == original.keys()
+    assert json.loads(sent["manifest.json"]) == json.loads(original["manifest.json"])
+
+
+def test_a_manifest_that_the_list_does_not_vouch_for_is_replaced(tmp_path):
+    sent = packed(path := tmp_path / "a.tar")
+    verify(path, Entry(sent.name, sent.config["digest"]))
+    with read(path) as archive:
+        [image] = archive.images
+        assert sent.manifest["digest"] not in archive.blobs
+        assert [blob["digest"] for blob in image.blobs[1:]] == [blob["digest"] for blob in sent.blobs[1:]]
+
+
+@pytest.mark.parametrize("vouched", ["target", "config"])
+def test_an_archive_with_an_exchanged_layer_is_rejected(tmp_path, vouched):
+    image = packed(path := tmp_path / "a.tar")
+    [layer] = image.layers
+    append(path, {"blobs/" + layer["digest"].replace(":", "/"): bytes(layer["size"])})
+    with pytest.raises(ArchiveError, match="other contents"):
+        verify(path, Entry(image.name, getattr(image, vouched)["digest"]))
+
+
+def test_a_node_does_not_decompress_what_another_sends(tmp_path):
+    image = packed(path := tmp_path / "a.tar")
+    path.write_bytes(gzip.compress(path.read_bytes()))
+    with pytest.raises(ArchiveError, match="is compressed"):
+        verify(path, Entry(image.name, image.target["digest"]))
+
+
+async def test_a_download_ends_when_it_is_far_larger_than_its_image(tmp_path, monkeypatch):
+    monkeypatch.setattr("knarr.agent.images.sync.DOWNLOAD_BYTES_EXTRA", 0)
+    pieces = []
+
+    async def fetch(_peer, _digest):
+        for number in range(100):
+            pieces.append(number)
+            yield bytes(1000)
+
+    images = LoadedImages(AsyncMock(), "n", AsyncMock(), tmp_path, AsyncMock(return_value=["peer"]), fetch, AsyncMock())
+    with pytest.raises(AgentError, match="peer: it sent over 20,000 bytes"):
+        await images._copy_from_peer(Entry("r.io/web:1", "sha256:1", 1000), [])
+    assert len(pieces) == 21 and not list(tmp_path.iterdir())
 
 
 def test_a_node_knows_the_images_that_an_earlier_version_wrote_down(tmp_path: Path) -> None:

@@ -16,6 +16,7 @@ from typing import Protocol
 from knarr.containerd import ArchiveError, Client, Error, NoSpace, NotFound
 from knarr.containerd.archive import Archive, read
 from knarr.containerd.images import tag
+from knarr.containerd.layout import repack
 
 from ..config import AgentConfig
 from ..daemons.containerd import Containerd
@@ -118,7 +119,8 @@ class DockerStore:
         self._engine = engine
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        """Docker does not check for which processor an image is, so the archive is read first."""
+        """Docker does not check for which processor an image is, so the archive is read first. Docker gets only what
+        was found in it."""
         async with _calling("Docker", await _load_seconds(archive)):
             with await asyncio.to_thread(read, archive) as found:
                 await self._engine.complete("/images/load", {"quiet": "1"}, _sent(found, progress))
@@ -180,7 +182,7 @@ async def _load_seconds(archive: Path) -> float:
 
 async def _sent(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
     count = 0
-    for piece in archive.whole(PIECE_BYTES):
+    for piece in repack(archive, archive.images, PIECE_BYTES):
         yield piece
         count += len(piece)
         progress(count)

@@ -24,6 +24,7 @@ from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, Resou
 from knarr.client.informer import ObjectSink
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
+from knarr.containerd.layout import repack
 from knarr.kits.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff
 
@@ -31,7 +32,7 @@ from ..errors import AgentError
 from ..node.status import NODES
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
-from .store import ImageStore, archive_seconds, store_of
+from .store import PIECE_BYTES, ImageStore, archive_seconds, store_of
 from .sync_status import TransferReporter
 
 if TYPE_CHECKING:
@@ -47,6 +48,9 @@ RETRY_FIRST, RETRY_LAST = 1.0, 30.0
 CHECK_SECONDS = 30.0
 STALL_SECONDS = 120.0
 """How long a download that has begun may deliver nothing."""
+EXPANSION_MAX, DOWNLOAD_BYTES_EXTRA = 20, 64 << 20
+"""By how much a download may exceed the size in the list. That is the size of the loaded file, which may have been
+compressed, while Docker exports layers uncompressed."""
 
 
 class Entry(NamedTuple):
@@ -102,13 +106,25 @@ class Known(dict[str, tuple[str, str]]):
 
 def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
     """The name under which an archive holds this image: its own, or one of `aliases`. Raises ArchiveError if the
-    archive holds anything else."""
-    with read(path) as archive:
+    archive holds anything else.
+
+    If the list has the digest of the configuration, nothing vouches for the manifest, in which a runtime might find
+    another image. The file is then written again with a new one.
+    """
+    with read(path, decompress=False) as archive:
         for image in archive.images:
             digests = (image.target["digest"], image.config["digest"])
             if image.name not in (entry.name, *aliases) or entry.digest not in digests:
                 raise ArchiveError(f"{path} holds another image than {entry.reference}", "load it again")
-        return archive.images[0].name
+        image = archive.images[0]
+        if image.target["digest"] != entry.digest:
+            image = archive.with_new_manifest(image)
+        archive.check_blobs(image)
+        if archive.images != [image]:
+            path.unlink()  # the archive keeps it open
+            with path.open("wb") as file:
+                file.writelines(repack(archive, [image], PIECE_BYTES))
+        return image.name
 
 
 Fetch = Callable[[str, str], AsyncIterator[bytes]]
@@ -281,12 +297,16 @@ class LoadedImages:
         raise AgentError("; ".join(sorted(errors)) or "no other node has the image")
 
     async def _download(self, peer: str, entry: Entry, path: Path) -> None:
-        """Raises TimeoutError if the peer stops sending."""
+        """Raises TimeoutError if the peer stops sending, and ArchiveError if it sends too much."""
         self._transfers.step = f"downloading from {peer}"
         loop = asyncio.get_running_loop()
+        bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
         with await asyncio.to_thread(open, path, "wb") as file:
             async with asyncio.timeout(archive_seconds(entry.size)) as deadline:
                 async for piece in self._fetch(peer, entry.digest):
+                    if file.tell() + len(piece) > bytes_max:
+                        message = f"it sent over {bytes_max:,} bytes for an archive of {entry.size:,}"
+                        raise ArchiveError(message, "if the image is that large, load it uncompressed")
                     deadline.reschedule(loop.time() + STALL_SECONDS)
                     await asyncio.to_thread(file.write, piece)
 

@@ -1,0 +1,72 @@
+"""Writes image archives for both containerd and Docker: an OCI layout with the `manifest.json` of `docker save`."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+from collections.abc import Iterator, Sequence
+
+from .archive import INDEXES, NAMED, REF_NAMED, Archive, Packed
+
+END = bytes(2 * tarfile.BLOCKSIZE)
+
+
+def repack(archive: Archive, images: Sequence[Packed], piece_bytes: int) -> Iterator[bytes]:
+    """An archive with these images and nothing else.
+
+    An archive lists its images twice, and a tar can have a name twice. So another program may find other images in the
+    original file than `Archive` did.
+    """
+    yield listing(images)
+    for digest in dict.fromkeys(blob["digest"] for image in images for blob in image.blobs):
+        part = archive.blobs[digest]
+        yield blob_header(digest, part.size)
+        yield from archive.pieces(part, piece_bytes)
+        if rest := padding(part.size):
+            yield rest
+    yield END
+
+
+def listing(images: Sequence[Packed]) -> bytes:
+    """The beginning of an archive: the files that name its images."""
+    manifests = [
+        {**image.target, "annotations": {NAMED: image.name, REF_NAMED: image.name.rpartition(":")[2]}}
+        for image in images
+    ]
+    saved = [
+        {
+            "Config": _path(image.config["digest"]),
+            "RepoTags": [] if "@" in image.name else [image.name],
+            "Layers": [_path(layer["digest"]) for layer in image.layers],
+        }
+        for image in images
+    ]
+    return (
+        _file("oci-layout", {"imageLayoutVersion": "1.0.0"})
+        + _file("index.json", {"schemaVersion": 2, "mediaType": INDEXES[0], "manifests": manifests})
+        + _file("manifest.json", saved)
+    )
+
+
+def blob_header(digest: str, size: int) -> bytes:
+    return _header(_path(digest), size)
+
+
+def padding(size: int) -> bytes:
+    """What follows a file of this size."""
+    return bytes(-size % tarfile.BLOCKSIZE)
+
+
+def _file(name: str, document: object) -> bytes:
+    data = json.dumps(document).encode()
+    return _header(name, len(data)) + data + padding(len(data))
+
+
+def _path(digest: str) -> str:
+    return f"blobs/{digest.replace(':', '/')}"
+
+
+def _header(name: str, size: int) -> bytes:
+    entry = tarfile.TarInfo(name)
+    entry.size, entry.mode = size, 0o644
+    return entry.tobuf(tarfile.GNU_FORMAT)
