@@ -90,3 +90,42 @@ def test_malformed_pull_secrets_do_not_hide_a_good_one() -> None:
     entries = [5, {"auth": "x"}, {"auth": 5}, {"username": ["u"]}, {"auth": "dTpwcA"}]
     documents = [[], {"auths": []}, *({"auths": {"reg.example": entry}} for entry in entries)]
     assert credentials(IMAGE, [secret_with(each) for each in documents]) == [{"username": "u", "password": "pp"}]
+
+
+async def test_a_pull_is_cancelled_when_its_last_pod_is_gone():
+    registry, pulls = Registry(), []
+
+    async def never_ends(*_):
+        pulls.append(asyncio.current_task())
+        await asyncio.Event().wait()
+
+    registry.pull_image = never_ends
+    images = Images(registry)
+    pods = [asyncio.create_task(images.ensure(uid, {"image": IMAGE}, None, [], lambda *_: None)) for uid in "ab"]
+    for _ in range(10):
+        await asyncio.sleep(0)
+    [pull] = pulls
+    for pod in pods:
+        assert not pull.cancelling()
+        pod.cancel()
+        await asyncio.wait([pod])
+    assert pull.cancelling()
+
+
+@pytest.mark.parametrize(
+    ("secrets", "message"),
+    [
+        ([secret(str(number)) for number in range(65)], "64 logins for this image"),
+        ([secret_with({"auths": {str(number): {} for number in range(2001)}})], "2000 logins"),
+        ([secret(letter * 900_000) for letter in "ab"], "2 MiB"),
+    ],
+)
+async def test_pull_secrets_beyond_a_limit_fail_the_pull(secrets, message):
+    registry = Registry()
+    with pytest.raises(ImageError, match=message):
+        await Images(registry).ensure("a", {"image": IMAGE}, None, secrets, lambda *_: None)
+    assert registry.pulls == 0
+
+
+def test_a_secret_that_is_named_many_times_counts_once():
+    assert credentials(IMAGE, [secret("u")] * 10_000) == [{"username": "u", "password": "p"}]

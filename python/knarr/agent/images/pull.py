@@ -16,7 +16,7 @@ from knarr.kits.references import is_reference
 
 from ..pods.observed import CrashBackoff
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
-from .pull_secrets import credentials, registry_of
+from .pull_secrets import TooManyLogins, credentials, registry_of
 from .registries import Registries
 
 BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
@@ -65,6 +65,12 @@ PullKey = tuple[str, tuple[tuple[str, str], ...]]
 
 @dataclass
 class _Pull:
+    task: asyncio.Task[str]
+    waiters: int = 0
+
+
+@dataclass
+class _Failure:
     backoff: CrashBackoff
     error: str
 
@@ -77,8 +83,8 @@ class Images:
         self, runtime: Runtime, clock: Callable[[], float] = time.time, registries: Registries | None = None
     ) -> None:
         self._runtime, self._clock, self._registries = runtime, clock, registries
-        self._pulls: dict[PullKey, asyncio.Task[str]] = {}
-        self._failed: dict[tuple[str, str], _Pull] = {}
+        self._pulls: dict[PullKey, _Pull] = {}
+        self._failed: dict[tuple[str, str], _Failure] = {}
 
     def forget(self, uid: str) -> None:
         self._failed = {key: pull for key, pull in self._failed.items() if key[0] != uid}
@@ -138,18 +144,12 @@ class Images:
                 await asyncio.to_thread(self._registries.refresh)
                 if (own := self._registries.login(registry_of(reference))) is not None:
                     logins.append(own)
+            used = await self._join(reference, logins, sandbox)
+        except (RuntimeCallError, TooManyLogins) as error:
             # The back-off is per pod, because pods may have different pull secrets.
-            key = (reference, tuple((login["username"], login["password"]) for login in logins))
-            task = self._pulls.get(key)
-            if task is None:
-                task = self._pulls[key] = asyncio.create_task(self._try(reference, logins, sandbox))
-                task.add_done_callback(lambda done: self._pulled(key, done))
-            # Shielded, because another pod may be waiting for the same pull.
-            used = await asyncio.shield(task)
-        except RuntimeCallError as error:
             tell("Warning", "Failed", f'Failed to pull image "{asked}": {error}')
             delay = min(failed.backoff.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
-            self._failed[uid, reference] = _Pull(CrashBackoff(delay, self._clock()), str(error))
+            self._failed[uid, reference] = _Failure(CrashBackoff(delay, self._clock()), str(error))
             raise ImageError("ErrImagePull", str(error), self._clock() + SHOW_ERROR_SECONDS) from None
         self._failed.pop((uid, reference), None)
         image = await self._runtime.image(reference)
@@ -159,11 +159,19 @@ class Images:
         tell("Normal", "Pulled", text)
         return image.id if image is not None else used, image
 
-    def _pulled(self, key: PullKey, done: asyncio.Task[str]) -> None:
-        self._pulls.pop(key, None)
-        if not done.cancelled():
-            # Retrieve the result even if all waiting pods are gone; otherwise asyncio would log an unhandled failure.
-            done.exception()
+    async def _join(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
+        """Start a pull, or wait for the same one. It is cancelled when the last pod stops waiting."""
+        key = (reference, tuple((login["username"], login["password"]) for login in logins))
+        if (pull := self._pulls.get(key)) is None:
+            pull = self._pulls[key] = _Pull(asyncio.create_task(self._try(reference, logins, sandbox)))
+        pull.waiters += 1
+        try:
+            return await asyncio.shield(pull.task)
+        finally:
+            pull.waiters -= 1
+            if not pull.waiters:
+                del self._pulls[key]
+                pull.task.cancel()
 
     async def _try(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
         last: RuntimeCallError | None = None

@@ -16,7 +16,15 @@ from knarr.containerd import full_name
 
 DOCKER_HUB, DOCKER_HUB_INDEX = "docker.io", "index.docker.io"
 
+# For all pull secrets of a pod together. Reading them takes the agent's time, and each matching login is one more pull.
+BYTES_MAX, ENTRIES_MAX, MATCHES_MAX = 2 << 20, 2000, 64
+LABEL_LENGTH_MAX = 63
+
 Login = dict[str, str]
+
+
+class TooManyLogins(Exception):
+    """A pod's pull secrets exceed a limit."""
 
 
 def registry_of(image: str) -> str:
@@ -24,9 +32,18 @@ def registry_of(image: str) -> str:
 
 
 def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[Login]:
-    """The logins in dockerconfigjson and dockercfg Secrets whose keys match the image, the most specific first."""
+    """The logins in dockerconfigjson and dockercfg Secrets whose keys match the image, the most specific first. Raises
+    TooManyLogins."""
+    files = dict.fromkeys(filter(None, map(_file_of, secrets)))
+    if sum(len(content) for _, content in files) > BYTES_MAX:
+        raise TooManyLogins(f"the pod's imagePullSecrets have more than {BYTES_MAX >> 20} MiB")
+    entries = [entry for name, content in files for entry in _entries(name, content)]
+    if len(entries) > ENTRIES_MAX:
+        raise TooManyLogins(f"the pod's imagePullSecrets have more than {ENTRIES_MAX} logins")
     repository = _repository_of(image)
-    matching = [(key, login) for secret in secrets for key, login in _logins(secret) if _matches(key, repository)]
+    matching = [(key, login) for key, login in _logins(entries) if _matches(key, repository)]
+    if len(matching) > MATCHES_MAX:
+        raise TooManyLogins(f"the pod's imagePullSecrets have more than {MATCHES_MAX} logins for this image")
     # In reverse order, a path comes before its prefix, and a name before `*`.
     return [login for _, login in sorted(matching, key=lambda pair: pair[0], reverse=True)]
 
@@ -36,16 +53,22 @@ def _repository_of(image: str) -> str:
     return full_name(image.partition("@")[0]).rpartition(":")[0]
 
 
-def _logins(secret: Mapping[str, Any] | None) -> Iterator[tuple[str, Login]]:
-    """(key, login) of each well-formed entry of a Secret."""
+def _file_of(secret: Mapping[str, Any] | None) -> tuple[str, str] | None:
+    """The name and the encoded content of a Secret's file of logins."""
     data = (secret or {}).get("data") or {}
+    return next(((name, data[name] or "") for name in (".dockerconfigjson", ".dockercfg") if name in data), None)
+
+
+def _entries(name: str, content: str) -> list[tuple[str, Any]]:
     try:
-        if ".dockerconfigjson" in data:
-            entries = json.loads(_decode(data[".dockerconfigjson"]))["auths"].items()
-        else:
-            entries = json.loads(_decode(data[".dockercfg"])).items()
+        document = json.loads(_decode(content))
+        return list((document["auths"] if name == ".dockerconfigjson" else document).items())
     except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
-        return
+        return []
+
+
+def _logins(entries: Sequence[tuple[str, Any]]) -> Iterator[tuple[str, Login]]:
+    """(key, login) of each well-formed entry."""
     for server, entry in entries:
         try:
             username, password = entry.get("username") or "", entry.get("password") or ""
@@ -75,7 +98,12 @@ def _matches(key: str, repository: str) -> bool:
     labels, port, path = _split(repository)
     if key_port != port or len(patterns) != len(labels) or not f"{path}/".startswith(prefix):
         return False
-    return all(map(fnmatchcase, labels, patterns))
+    return all(map(_label_matches, labels, patterns))
+
+
+def _label_matches(label: str, pattern: str) -> bool:
+    """Each pattern is compiled and cached, so one that is longer than a DNS label matches nothing."""
+    return label == pattern or (len(pattern) <= LABEL_LENGTH_MAX and fnmatchcase(label, pattern))
 
 
 def _split(name: str) -> tuple[list[str], str, str]:
