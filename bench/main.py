@@ -39,6 +39,7 @@ PARTS = {
     "scaling": "bench.limits.scaling:measure",
     "node-scaling": "bench.limits.scaling:measure_node",
     "isolation": "bench.limits.isolation:measure",
+    "tenants": "bench.limits.tenants:measure",
     "logs": "bench.logs.store:measure",
     "logs-idle": "bench.logs.idle:measure",
     "network": "bench.network:measure",

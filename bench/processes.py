@@ -89,6 +89,12 @@ def resident_bytes(pids: Iterable[int], field: str = "Pss") -> int:
     return total * 1024
 
 
+def peak_bytes(pid: int) -> int:
+    """The most resident memory that a process has had."""
+    with open(f"/proc/{pid}/status") as file:
+        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM:")) * 1024
+
+
 def settled_bytes(pids: Sequence[int], seconds: float = 30.0) -> int:
     """Resident memory once it is stable: when it changes by less than 1 % within two seconds, or after `seconds`."""
     end = time.monotonic() + seconds

@@ -1,1 +1,1 @@
-"""What large and expensive requests cost: the server (`scaling`), and its other users (`isolation`)."""
+"""What large objects and requests cost: servers and nodes (`scaling`), and other users (`isolation`, `tenants`)."""

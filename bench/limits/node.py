@@ -9,7 +9,6 @@ import gc
 import multiprocessing
 import os
 import pkgutil
-import re
 import resource
 import tempfile
 import time
@@ -22,6 +21,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from knarr.kits import netns
+
+from bench.processes import peak_bytes
 
 GROWTH_MAX = 15
 MEMORY_MB_MAX = 100
@@ -103,5 +104,4 @@ def _cpu_ms() -> float:
 
 
 def _peak_mb() -> float:
-    [kilobytes] = re.findall(r"VmHWM:\s*(\d+)", Path("/proc/self/status").read_text())
-    return int(kilobytes) * 1024 / 1e6
+    return peak_bytes(os.getpid()) / 1e6

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 import time
 from pathlib import Path
@@ -13,6 +14,7 @@ from knarr.kits.log_query import LogQuery
 from knarr.kits.log_settings import LogSettings
 
 from bench.logs.corpus import NAMESPACE
+from bench.processes import peak_bytes
 from bench.sides import NODE
 
 
@@ -31,9 +33,7 @@ def main(files: Path, directory: Path) -> None:
     everything = store.search(LogQuery().compile())
     while everything.read() is not None:
         pass
-    status = Path("/proc/self/status").read_text().splitlines()
-    peak = next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmHWM"))
-    print(json.dumps(store.stats() | {"cpu": cpu, "peak": peak}))
+    print(json.dumps(store.stats() | {"cpu": cpu, "peak": peak_bytes(os.getpid())}))
     store.close()
 
 
