@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -32,8 +33,8 @@ from .hosts import ip
 
 PODS = "10.244.0.0/16"
 SYNTAX = "1.1.1.1 }\nflush ruleset\n#"
-MANY_ADDRESSES = [f"10.{n // 250}.{n % 250}.1" for n in range(2000)]
-MANY_ENDPOINTS = [{"addresses": [address]} for address in MANY_ADDRESSES[:1000]]
+MANY_ADDRESSES = [f"10.{n // 250}.{n % 250}.1" for n in range(1000)]
+MANY_ENDPOINTS = [{"addresses": [address]} for address in MANY_ADDRESSES]
 MANY_PORTS = [{"name": f"p{n}", "port": n} for n in range(1, 2000)]
 generated = settings(max_examples=30, deadline=None, suppress_health_check=list(HealthCheck))
 
@@ -148,14 +149,17 @@ def test_any_service_leaves_the_others_working(
     ("spec", "endpoints", "kind", "message"),
     [
         ({"externalIPs": ["10.96.0.05"]}, {}, "Service", "10.96.0.5 is another Service's cluster IP"),
-        ({"externalIPs": MANY_ADDRESSES}, {"endpoints": MANY_ENDPOINTS}, "Service", "external addresses are ignored"),
-        ({}, {"endpoints": MANY_ENDPOINTS, "ports": MANY_PORTS}, "Service", "its endpoints are ignored"),
+        ({"externalIPs": MANY_ADDRESSES}, {"endpoints": MANY_ENDPOINTS}, "Service", "its external addresses"),
+        ({"ports": MANY_PORTS}, {"endpoints": MANY_ENDPOINTS, "ports": MANY_PORTS}, "Service", "endpoints are ignored"),
         ({"clusterIP": "None"}, {"endpoints": MANY_ENDPOINTS, "ports": MANY_PORTS}, "Service", "endpoints are ignored"),
         ({}, {"ports": [{"port": 70000}]}, "EndpointSlice", "70000 is not a port number"),
         ({"clusterIP": "None"}, {"addressType": "FQDN"}, "EndpointSlice", "address type FQDN are ignored"),
     ],
 )
-def test_an_unusable_value_gets_an_event(nft: Nft, spec: Object, endpoints: Object, kind: str, message: str) -> None:
+def test_an_unusable_value_gets_an_event(
+    nft: Nft, spec: Object, endpoints: Object, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("knarr.network.service_state.ENTRIES_MAX", 1000)
     (event,) = proxy_beside_a_good_service(
         nft,
         {"spec": {"clusterIP": "10.96.0.6", "ports": [{"port": 80}], **spec}},
@@ -271,3 +275,37 @@ def test_a_saved_table_of_deleted_policies_is_removed_again(nft: Nft) -> None:
     nft.run("add table ip knarr-policies; add table bridge knarr-policies")
     asyncio.run(enforcer.step())
     assert "knarr" not in nft.run("list ruleset")
+
+
+@pytest.mark.parametrize("protocol", ["TCP", "UDP"])
+async def test_the_proxy_leaves_a_port_to_a_program_that_starts_later(nft: Nft, protocol: str) -> None:
+    proxy = Proxy(Mock(), Mock(), "here", ServiceTable(nft, PODS))
+    spec = {"externalIPs": ["192.0.2.1"], "ports": [{"port": 61820, "protocol": protocol}]}
+    deliver(proxy.services, item("web", spec=spec))
+    await proxy.step(HealthPorts())
+    assert "61820" in nft.run("list set ip knarr refused")
+    with socket.socket(type=socket.SOCK_STREAM if protocol == "TCP" else socket.SOCK_DGRAM) as program:
+        program.bind(("", 61820))
+        if protocol == "TCP":
+            program.listen()
+        proxy.rescan()
+        await proxy.step(HealthPorts())
+    assert "61820" not in nft.run("list set ip knarr refused")
+
+
+async def test_unused_chains_go_without_ending_the_affinity_of_other_namespaces(
+    nft: Nft, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("knarr.network.nft.SPARE_NAMES_MAX", -1)
+    proxy = Proxy(Mock(), Mock(), "here", ServiceTable(nft, PODS))
+    for n, namespace in enumerate(("stays", "0-goes")):
+        spec = {"clusterIP": f"10.96.0.{n}", "ports": [{"port": 80}], "sessionAffinity": "ClientIP"}
+        deliver(proxy.services, item("web", namespace, spec=spec))
+        deliver(proxy.slices, item("web", namespace, ports=[{"port": 80}], endpoints=MANY_ENDPOINTS[:1]))
+    await proxy.step(HealthPorts())
+    before = nft.run("list table ip knarr")
+    assert "map affinity_0-goes" in before and before.count("size 65535") == 2
+    monkeypatch.setattr(proxy.table, "base", lambda: pytest.fail("the table was replaced"))
+    proxy.state.remove_service(("0-goes", "web"))
+    await proxy.step(HealthPorts())
+    assert "0-goes" not in nft.run("list table ip knarr")

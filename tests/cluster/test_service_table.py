@@ -21,7 +21,8 @@ import pytest
 from knarr.kits import netns
 from knarr.network import masquerade
 from knarr.network.attachments import Attachment
-from knarr.network.elements import Numbering, elements_of
+from knarr.network.elements import Elements, Numbering, elements_of
+from knarr.network.links import links
 from knarr.network.nft import Nft, ServiceTable
 from knarr.network.port_guard import PortGuardTable, port_elements
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
@@ -57,7 +58,11 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         ip("-n", NODE, "link", "add", "br0", "type", "bridge")
         ip("-n", NODE, "addr", "add", "10.244.9.1/24", "dev", "br0")
         ip("-n", NODE, "link", "set", "br0", "up")
-        sysctls = ["net.ipv4.ip_forward=1", "net.bridge.bridge-nf-call-iptables=1"]
+        sysctls = [
+            "net.ipv4.ip_forward=1",
+            "net.bridge.bridge-nf-call-iptables=1",
+            "net.ipv4.conf.br0.route_localnet=1",
+        ]
         subprocess.run(["ip", "netns", "exec", NODE, "sysctl", "-qw", *sysctls], check=True)
         for i, (pod, address) in enumerate(zip(PODS, POD_ADDRESSES, strict=True)):
             link(pod, NODE, f"{address}/24", "", ("eth0", f"veth{i}"))
@@ -150,7 +155,7 @@ def test_packets_go_where_the_elements_say(in_node: Callable[..., Any]) -> None:
         fetch(PODS[1], url)
         time.sleep(1.2)
     remembered = subprocess.run(
-        ["ip", "netns", "exec", NODE, "nft", "list", "map", "ip", "knarr", "affinity"], capture_output=True, text=True
+        ["ip", "netns", "exec", NODE, "nft", "list", "map", "ip", "knarr", "affinity_d"], capture_output=True, text=True
     )
     assert f"{POD_ADDRESSES[1]} . {SERVICE}" in remembered.stdout, "as long as it comes again in time"
 
@@ -315,6 +320,23 @@ def test_a_nodes_own_address_stays_its_own(in_node: Callable[..., Any], tmp_path
         server.wait()
 
 
+def test_the_rule_of_a_host_port_does_not_get_a_port_that_the_host_owns(in_node: Callable[..., Any]) -> None:
+    """Nothing listens on the node, so it refuses what it gets. From 127.0.0.1, the rules work as portmap's do."""
+    table, rule = ServiceTable(Nft(), "10.244.0.0/16"), f"tcp dport 8091 dnat to {POD_ADDRESSES[0]}:8080"
+    hooks = {"prerouting": rule, "output": rule, "postrouting": "ip saddr 127.0.0.1 masquerade"}
+    chains = [f"chain {hook} {{ type nat hook {hook} priority -100; {text}; }};" for hook, text in hooks.items()]
+    wait_for_servers()
+    try:
+        in_node(table.nft.run, f"table ip portmap {{ {' '.join(chains)} }}")
+        for owned, answer in (({}, PODS[0]), ({f"{NODE_ADDRESS} . tcp . 8091": ""}, "7")):
+            in_node(table.apply, Elements({"host_owned": owned}))
+            assert {fetch(client, f"http://{NODE_ADDRESS}:8091/") for client in (OUTSIDE, NODE, PODS[1])} == {answer}
+        assert fetch(NODE, "http://127.0.0.1:8091/") == PODS[0]
+    finally:
+        in_node(table.nft.remove, "ip portmap")
+        in_node(table.remove)
+
+
 def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_node: Callable[..., Any]) -> None:
     from knarr.network.elements import merged
 
@@ -355,6 +377,30 @@ def ipv4_header(source: str, target: str) -> bytes:
     header = struct.pack("!HHIBBH4s4s", 0x4500, 28, 0, 64, 253, 0, socket.inet_aton(source), socket.inet_aton(target))
     checksum = -sum(struct.unpack("!10H", header)) % 0xFFFF
     return b"\x08\x00" + header[:10] + checksum.to_bytes(2) + header[12:]
+
+
+@pytest.mark.parametrize("name", ["services", "masquerading"])
+def test_a_pod_does_not_reach_the_nodes_loopback(in_node: Callable[..., Any], name: str) -> None:
+    """Each packet ends with its name. The last one is always allowed, and ends the wait for the others."""
+    pods, own, gateway = "10.244.0.0/16", POD_ADDRESSES[0], "10.244.9.1"
+    table = ServiceTable(Nft(), pods) if name == "services" else masquerade.MasqueradeTable(Nft(), "br0", pods)
+    packets = {b"to local": (own, "127.0.0.1"), b"as local": ("127.0.0.2", gateway), b"ordinary": (own, gateway)}
+    (bridge,) = in_node(links, "show", "br0")
+    with packet_socket(PODS[0]) as sender, in_node(socket.socket, socket.AF_INET, socket.SOCK_RAW, 253) as receiver:
+        receiver.settimeout(30)
+        ethernet = bytes.fromhex(bridge["address"].replace(":", "")) + sender.getsockname()[4]
+
+        def delivered() -> set[bytes]:
+            for text, addresses in packets.items():
+                sender.send(ethernet + ipv4_header(*addresses) + text)
+            return set(iter(lambda: receiver.recv(99)[-8:], b"ordinary"))
+
+        assert b"to local" in delivered()
+        try:
+            in_node(table.apply, Elements())
+            assert not delivered()
+        finally:
+            in_node(table.remove)
 
 
 def test_a_guarded_pod_sends_only_ipv4_from_its_own_addresses(in_node: Callable[..., Any]) -> None:

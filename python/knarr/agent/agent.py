@@ -38,7 +38,7 @@ from .node.pressure import THRESHOLDS, refusal
 from .node.qos_cgroups import QosGroups
 from .node.status import NODES, STATUS_TASK, NodeStatus
 from .node.teardown import end_sandboxes
-from .node.used_ports import listening
+from .node.used_ports import UsedPorts
 from .node.volume_report import VolumeReport
 from .pods.admission import admit
 from .pods.container_start import log_path
@@ -184,7 +184,8 @@ class Agent:
         )
         self.node.pressures = lambda: self.keeper.pressures.now
         if real:
-            self.node.listening = lambda: listening(
+            used_ports = UsedPorts((config.port, *config.cluster_ports))
+            self.node.listening = lambda: used_ports.annotation(
                 p for w in self.workers.values() if not w.ended for p in w.demands.ports
             )
         self.handlers = Handlers(

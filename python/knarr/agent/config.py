@@ -40,6 +40,8 @@ class AgentConfig:
     pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
     proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
     dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
+    cluster_ports: further TCP ports of this host that no Service or pod may take. cluster_servers: the same for other
+    hosts, as host and port; the host "" stands for all.
     logs: None runs no log store. own_logs: the files of knarr's processes that it collects too, by their names.
     volumes_path: an existing directory for new `local-path` volumes; None: `volumes` in data_dir.
     """
@@ -82,6 +84,8 @@ class AgentConfig:
     proxy_kubeconfig: Path | None = None
     dns_address: str = ""
     api_address: str = ""
+    cluster_ports: tuple[int, ...] = ()
+    cluster_servers: tuple[tuple[str, int], ...] = ()
     logs: LogSettings | None = None
     own_logs: Mapping[str, Path] = field(default_factory=dict)
     volumes_path: Path | None = None

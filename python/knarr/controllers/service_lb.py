@@ -3,13 +3,17 @@
     all ports are free   -->  status.loadBalancer.ingress: the addresses of the Ready nodes, with the ports
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
 
-Only one Service can have a port: the one that already has it, otherwise the oldest. An annotation of each Node lists
-the ports that programs and pods use there (knarr.agent.node.used_ports). Services with a loadBalancerClass are ignored.
+Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. An
+annotation of each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If one of them
+comes later, the Service loses only that node. Each node's proxy checks all this again (knarr.network.port_owners).
+
+Services with a loadBalancerClass are ignored. One that is being deleted is not: its spec can still change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
@@ -35,18 +39,18 @@ class Service(NamedTuple):
     name: str
     uid: str
     revision: int
-    deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     created: Annotated[str | None, "metadata.creationTimestamp"]
     type: Annotated[str | None, "spec.type"]
     ports: Annotated[list[dict[str, Any]] | None, "spec.ports"]
     balancer: Annotated[str | None, "spec.loadBalancerClass"]
     address: Annotated[str | None, "spec.loadBalancerIP"]
     policy: Annotated[str | None, "spec.externalTrafficPolicy"]
+    health_port: Annotated[int | None, "spec.healthCheckNodePort"]
     ingress: Annotated[list[dict[str, Any]] | None, "status.loadBalancer.ingress"]
 
     @property
     def ours(self) -> bool:
-        return self.type == "LoadBalancer" and not self.balancer and self.deleted is None
+        return self.type == "LoadBalancer" and not self.balancer
 
     @property
     def wanted(self) -> set[Port]:
@@ -54,8 +58,14 @@ class Service(NamedTuple):
 
     @property
     def held(self) -> set[Port]:
-        """The ports that it already has."""
-        return {(port["protocol"], port["port"]) for entry in self.ingress or () for port in entry.get("ports") or ()}
+        """The ports that it already has. They are the same for all addresses."""
+        ports = self.ingress[0].get("ports") if self.ingress else None
+        return {(port["protocol"], port["port"]) for port in ports or ()}
+
+    @property
+    def node_ports(self) -> set[Port]:
+        ports = {(port.get("protocol") or "TCP", port["nodePort"]) for port in self.ports or () if port.get("nodePort")}
+        return ports | {("TCP", self.health_port)} if self.health_port else ports
 
 
 class Node(NamedTuple):
@@ -93,15 +103,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     service = views[Service].get(*split(key))
     if service is None or not service.ours:
         views.memory.pop(key, None)
-        if service is not None and service.type != "LoadBalancer" and service.ingress and service.deleted is None:
+        if service is not None and service.type != "LoadBalancer" and service.ingress:
             plan.writes.append(_status(service, []))
         return plan
     nodes = [n for n in views[Node].all() if n.ready == "True" and _EXCLUDED not in (n.labels or {}) and n.address]
-    why = _hindrance(views, service, nodes)
+    nodes, why = _usable_nodes(views, service, nodes)
     if service.policy == "Local":
         here = _with_endpoints(views, service)
         nodes = [node for node in nodes if node.name in here]
-    addresses = [] if why else sorted({node.address for node in nodes if service.address in (None, "", node.address)})
+    addresses = sorted({node.address for node in nodes if service.address in (None, "", node.address)})
     if why:
         plan.requeue_after = _PENDING_SECONDS
         if views.memory.get(key) != why:
@@ -117,26 +127,43 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _hindrance(views: Views, service: Service, nodes: list[Node]) -> str:
-    """Why the Service gets no address, or ""."""
+def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[list[Node], str]:
+    """Those that can balance the Service, and why the others cannot."""
     if service.address and all(node.address != service.address for node in nodes):
-        return f"no node has the address {service.address}"
-    others = [other for other in views[Service].with_field(*_BALANCERS) if other.ours and other.uid != service.uid]
-    for port in sorted(service.wanted):
-        shown = f"port {port[1]}/{port[0]} is taken"
-        for other in others:
-            if port in other.wanted | other.held and _rank(other, port) < _rank(service, port):
-                return f"{shown} by Service {other.namespace}/{other.name}"
-        if port in service.held:
+        return [], f"no node has the address {service.address}"
+    wanted, held = service.wanted, service.held
+    if rival := min(_rivals(views, service), default=None):
+        return [], _taken(rival[0], f"by Service {rival[1]}")
+    names = {f"{protocol}/{number}": (protocol, number) for protocol, number in wanted}
+    used = [(names[each], node.name) for node in nodes for each in (node.listening or "").split(",") if each in names]
+    if not used:
+        return nodes, ""
+    new, busy = [each for each in used if each[0] not in held], {name for _, name in used}
+    port, name = min(new or used)
+    return [] if new else [node for node in nodes if node.name not in busy], _taken(port, f"on node {name}")
+
+
+def _rivals(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
+    """The wanted ports that belong to other Services, with their names."""
+    wanted, held = service.wanted, service.held
+    for other in (*views[Service].with_field(*_BALANCERS), *views[Service].with_field("spec.type", "NodePort")):
+        if other.uid == service.uid:
             continue
-        for node in nodes:
-            if f"{port[0]}/{port[1]}" in (node.listening or "").split(","):
-                return f"{shown} on node {node.name}"
-    return ""
+        lost = wanted & other.node_ports
+        if other.ours:
+            theirs = other.held
+            shared = wanted & (other.wanted | theirs)
+            lost.update(port for port in shared if _rank(other, port in theirs) < _rank(service, port in held))
+        if lost:
+            yield min(lost), f"{other.namespace}/{other.name}"
 
 
-def _rank(service: Service, port: Port) -> tuple[bool, str, str, str]:
-    return port not in service.held, service.created or "", service.namespace, service.name
+def _rank(service: Service, holds_port: bool) -> tuple[bool, str, str, str]:
+    return not holds_port, service.created or "", service.namespace, service.name
+
+
+def _taken(port: Port, where: str) -> str:
+    return f"port {port[1]}/{port[0]} is taken {where}"
 
 
 def _with_endpoints(views: Views, service: Service) -> set[str]:

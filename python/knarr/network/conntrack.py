@@ -9,13 +9,14 @@ It uses netlink, in the network namespace of the current thread. Source: kube-pr
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections import ChainMap
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from knarr.network.netlink import ACK, DUMP, NESTED, attribute, attributes, connect, request
 
 Address = tuple[str, int]
-Targets = dict[Address, set[Address]]
+Targets = Mapping[Address, Collection[Address]]
 """Endpoints by the address and port that clients use; "" is any address of the node."""
 
 UDP = 17
@@ -45,20 +46,47 @@ def is_udp(key: str) -> bool:
     return "udp" in key and "udp" in key.split(" . ", 2)[:2]
 
 
-def targets(maps: Mapping[str, Mapping[str, str]]) -> Targets:
-    """The UDP endpoints in the maps of the table."""
-    made: Targets = {}
-    for name in ("services", "endpoints", "node_ports", "node_endpoints"):
-        for key, value in maps.get(name, {}).items():
-            if not is_udp(key):
-                continue
-            words = key.split(" . ")
-            address, port = (words[0], words[2]) if name in ("services", "endpoints") else ("", words[1])
-            ends = made.setdefault((address, int(port)), set())
-            if name.endswith("endpoints"):
-                target, target_port = value.split(" . ")
-                ends.add((target, int(target_port)))
-    return made
+class UdpTargets:
+    """The UDP endpoints in the maps of the table. A change costs only as much as the ports that it affects."""
+
+    def __init__(self) -> None:
+        self._elements: dict[Address, dict[str, str]] = {}
+        self._targets: dict[Address, Collection[Address]] = {}
+
+    def update(
+        self, deleted: Iterable[tuple[str, str]], added: Iterable[tuple[str, str, str]], replaced: bool = False
+    ) -> Targets:
+        """Takes the map, key and value of elements. Returns all targets, also the ports that have just lost their last
+        endpoint; nothing if none has changed."""
+        changed = set(self._elements if replaced else ())
+        if replaced:
+            self._elements = {}
+        for name, key in deleted:
+            if destination := _destination(name, key):
+                del self._elements[destination][key]
+                changed.add(destination)
+        for name, key, value in added:
+            if destination := _destination(name, key):
+                self._elements.setdefault(destination, {})[key] = value
+                changed.add(destination)
+        gone: dict[Address, Collection[Address]] = {}
+        for destination in changed:
+            if elements := self._elements.get(destination):
+                ends = (value.split(" . ") for value in elements.values())
+                self._targets[destination] = {(address, int(port)) for address, port in ends}
+            else:
+                self._elements.pop(destination, None)
+                del self._targets[destination]
+                gone[destination] = ()
+        return ChainMap(self._targets, gone) if changed else {}
+
+
+def _destination(name: str, key: str) -> Address | None:
+    """Where clients send to, for an element with a UDP endpoint."""
+    if name not in ("endpoints", "node_endpoints") or not is_udp(key):
+        return None
+    words = key.split(" . ")
+    return (words[0], int(words[2])) if name == "endpoints" else ("", int(words[1]))
 
 
 def stale(flow: Flow, wanted: Targets) -> bool:

@@ -61,7 +61,7 @@ class DnsTable(Table):
 
 class ClusterDns:
     """Serves the names below `domain` at `address`. stub_domains: the servers of other domains. Implements
-    `proxy.Names`."""
+    `service_state.Names`."""
 
     def __init__(
         self, domain: str, resolv_conf: Path, address: str, nft: Nft, stub_domains: StubDomains | None = None

@@ -12,9 +12,9 @@ Adding or removing an endpoint changes one element, and one more because N chang
 long as it exists. When one is removed, the last one takes its number.
 
 Session affinity must outlast such a move. There the drawn number leads through the map `ids` to an id that depends only
-on the endpoint, `endpoints` has the ids, and the map `affinity` remembers each client's.
+on the endpoint, `endpoints` has the ids, and the map `affinity_NAMESPACE` remembers each client's.
 
-Chains are created on demand: one for each N in use, and one for each (N, seconds) of Services with session affinity.
+Chains are created on demand: one for each N in use, and one for each (N, seconds, namespace) with session affinity.
 The map `guarded` sends new connections to a load balancer's address through a chain that drops those from outside the
 Service's loadBalancerSourceRanges.
 
@@ -25,10 +25,11 @@ same holds for a LoadBalancer if it has an endpoint on this node.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from hashlib import sha256
-from ipaddress import IPv4Network, collapse_addresses, ip_network
+from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
@@ -46,6 +47,7 @@ FIRST_ID, IDS = 0x6B000000, 0x1000000
 ENDPOINTS_MAX = 0x1000
 MASQUERADE = 0x4000
 """The only bit of the packet mark that we use. Other programs leave it alone, because kube-proxy uses it too."""
+AFFINITY_PREFIX = "affinity_"
 
 SERVICE, NODE_PORT = "ip daddr . meta l4proto . th dport", "meta l4proto . th dport"
 OUTSIDE = "ip saddr != @cluster fib saddr type != local"
@@ -70,6 +72,12 @@ class Sources:
 
     ranges: tuple[str, ...]
 
+    @staticmethod
+    def of(sources: Iterable[str]) -> Sources:
+        """IPv6 ranges match nothing."""
+        ranges = (IPv4Network(text, strict=False) for text in sources if ":" not in text)
+        return Sources(tuple(map(str, collapse_addresses(ranges))))
+
     @property
     def name(self) -> str:
         return f"from_{sha256(' '.join(self.ranges).encode()).hexdigest()[:16]}"
@@ -81,20 +89,21 @@ class Sources:
 @dataclass(frozen=True, slots=True)
 class Choice:
     """How to choose one of `count` endpoints. first: the lowest number. affinity: in seconds, 0 for none. here: how
-    many of them external clients may reach (those on this node); None for all."""
+    many of them external clients may reach (those on this node); None for all. namespace: only with affinity."""
 
     count: int
     first: int = FIRST
     node_port: bool = False
     affinity: int = 0
     here: int | None = None
+    namespace: str = ""
 
     @property
     def name(self) -> str:
         traffic = {FIRST: "", FIRST_EXTERNAL: "masq_", FIRST_LOCAL: "local_"}[self.first]
         kind = ("node_" if self.node_port else "") + traffic
         mixed = f"_here_{self.here}" if self.here is not None else ""
-        return f"{kind}of_{self.count}{mixed}" + (f"_for_{self.affinity}" if self.affinity else "")
+        return f"{kind}of_{self.count}{mixed}" + (f"_for_{self.affinity}_in_{self.namespace}" if self.affinity else "")
 
     @property
     def local(self) -> Choice:
@@ -113,16 +122,16 @@ class Choice:
         draw = f"{NUMBER} set {number}"
         if not self.affinity:
             return [*masquerade, draw, f"goto {pick}"]
-        client = f"ip saddr . {SERVICE}"
+        client, clients = f"ip saddr . {SERVICE}", AFFINITY_PREFIX + self.namespace
         # Each connection restarts the timeout, so a client that keeps coming keeps its endpoint.
-        remember = f"update @affinity {{ {client} timeout {self.affinity}s : {NUMBER} }}"
-        recall = f"{NUMBER} set {client} map @affinity"
+        remember = f"update @{clients} {{ {client} timeout {self.affinity}s : {NUMBER} }}"
+        recall = f"{NUMBER} set {client} map @{clients}"
         ids = f"{NODE_PORT} . {NUMBER} map @node_ids" if self.node_port else f"{SERVICE} . {NUMBER} map @ids"
         return [
             *masquerade,
             f"{recall} {remember} jump {pick}",
             # The jump has returned, so the endpoint is gone. An update would not replace the value.
-            f"{recall} delete @affinity {{ {client} : {NUMBER} }}",
+            f"{recall} delete @{clients} {{ {client} : {NUMBER} }}",
             draw,
             f"{NUMBER} set {ids}",
             remember,
@@ -140,38 +149,37 @@ class Elements:
     def add(self, name: str, key: str, value: str = "") -> None:
         self.maps.setdefault(name, {})[key] = value
 
-    def guard(self, key: str, sources: Iterable[str]) -> None:
-        """Accept packets to `key` only from these ranges. IPv6 ranges match none."""
-        ranges = [
-            each for each in (ip_network(text, strict=False) for text in sources) if isinstance(each, IPv4Network)
-        ]
-        chain = Sources(tuple(map(str, collapse_addresses(ranges))))
-        self.chains.add(chain)
-        self.add("guarded", key, f"goto {chain.name}")
-
 
 Numbering = dict[str, Endpoints]
 
 
-def element_count(service: Service, backends: Backends) -> int:
-    """About how many elements, or DNS records if it is headless, a Service needs."""
-    addresses = len(service.cluster_addresses) + len(service.external_addresses)
-    return (len(service.ports) + backends.size()) * max(addresses, 1)
-
-
-def elements_of(service: Service, backends: Backends, numbering: Numbering, zone: str = "") -> Elements:
+def elements_of(
+    service: Service,
+    backends: Backends,
+    numbering: Numbering,
+    zone: str = "",
+    denied: Container[tuple[str, str, int]] = (),
+) -> Elements:
     """The elements of one Service in the maps of the IPv4 table.
 
     numbering: by port, the endpoints in the order of their numbers. The caller keeps it between calls, and it is
-    changed in place. zone: that of this node.
+    changed in place. zone: that of this node. denied: address, protocol and number of the ports that others have; the
+    address of a node port is "".
     """
     made = Elements()
-    if service.headless or service.external_name or not service.proxied:
+    current = set(map(port_key, service.ports)) if service.has_rules else set()
+    for stale in [key for key in numbering if key.rpartition(" ")[0] not in current]:
+        del numbering[stale]
+    if not service.has_rules:
         return made
     cluster = [each for each in service.cluster_addresses if ":" not in each]
-    outside = [each for each in service.external_addresses if ":" not in each]
+    by_port, guarded, guard = backends.by_port(), set(service.guarded), ""
+    if guarded:
+        made.chains.add(sources := Sources.of(service.sources))
+        guard = f"goto {sources.name}"
     for port in service.ports:
-        candidates = backends.endpoints(port, 4)
+        outside = [each for each in service.addresses_for(port) if (each, port.protocol, port.port) not in denied]
+        candidates = by_port.get((port.name, port.protocol), Backends()).endpoints(port, 4)
         internal = numbered(numbering, f"{port_key(port)} internal", usable(candidates, service.internal_local, zone))
         exposed = usable(candidates, False, zone) if outside or port.node_port else []
         external = numbered(numbering, f"{port_key(port)} external", exposed)
@@ -190,9 +198,9 @@ def elements_of(service: Service, backends: Backends, numbering: Numbering, zone
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
             if not add(made, "services", key, reached):
                 made.add("refused", key)
-        for address in sorted(set(service.guarded).intersection(outside)):
-            made.guard(f"{address} . {port.protocol} . {port.port}", service.sources)
-        if port.node_port:
+        for address in sorted(guarded.intersection(outside)):
+            made.add("guarded", f"{address} . {port.protocol} . {port.port}", guard)
+        if port.node_port and ("", port.protocol, port.node_port) not in denied:
             key = f"{port.protocol} . {port.node_port}"
             if not add(made, "node_ports", key, reached):
                 made.add("refused_node_ports", key)
@@ -220,9 +228,12 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
         return False
     node_port = name == "node_ports"
     here = None if draw.here is None else len(draw.here)
-    chain = Choice(len(draw.chosen), draw.first, node_port, draw.service.affinity_seconds, here)
-    made.chains |= {chain, replace(chain, here=None)} | ({chain.local} if here else set())
-    made.add(name, key, f"goto {chain.name}")
+    affinity = draw.service.affinity_seconds
+    if namespace := draw.service.namespace if affinity else "":
+        made.maps.setdefault(AFFINITY_PREFIX + namespace, {})
+    verdict, chains = _verdict(Choice(len(draw.chosen), draw.first, node_port, affinity, here, namespace))
+    made.chains |= chains
+    made.add(name, key, verdict)
     targets, ids = ("node_endpoints", "node_ids") if node_port else ("endpoints", "ids")
     for first, chosen in ((draw.first, draw.chosen), (FIRST_LOCAL, draw.here or [])):
         stable = ids_of(chosen, first) if draw.service.affinity_seconds else {}
@@ -234,6 +245,12 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
     for number, endpoint in enumerate(spare, FIRST_SPARE):
         made.add(targets, f"{key} . {number:#x}", "{} . {}".format(*endpoint))
     return True
+
+
+@lru_cache(maxsize=256)
+def _verdict(chain: Choice) -> tuple[str, frozenset[Chain]]:
+    """With the chains that it leads through."""
+    return f"goto {chain.name}", frozenset({chain, replace(chain, here=None), *([chain.local] if chain.here else ())})
 
 
 def ids_of(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
@@ -319,14 +336,19 @@ class Desired:
         self._new_chains: set[Chain] = set()
         self._new_maps: set[str] = set()
 
-    def put(self, owner: Owner, part: Elements) -> None:
-        self._entries.put(owner, part.maps)
+    def put(self, owner: Owner, part: Elements) -> int:
+        """Returns the number of changed elements."""
         self._new_maps.update(part.maps)
         self._new_chains |= part.chains
         if part.chains:
             self._chains[owner] = tuple(part.chains)
         else:
             self._chains.pop(owner, None)
+        return self._entries.put(owner, part.maps)
+
+    def in_use(self) -> tuple[set[Chain], set[str]]:
+        """The chains, and the names of the maps."""
+        return {chain for chains in self._chains.values() for chain in chains}, self._entries.names()
 
     def whole(self) -> Elements:
         return Elements(self._entries.whole(), {chain for chains in self._chains.values() for chain in chains})

@@ -10,7 +10,8 @@ import asyncio
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -18,7 +19,7 @@ from typing import Any
 
 from knarr.kits import prometheus
 from knarr.network import metrics
-from knarr.network.services import Backends, Key, Service
+from knarr.network.services import Backends, Key
 
 log = logging.getLogger("knarr.network")
 
@@ -26,6 +27,9 @@ PROXY_PORT = 10256
 STATUS_PORT = 10249
 """On loopback only, because it has no authentication."""
 REQUEST_SECONDS_MAX = 10.0
+REQUEST_BYTES_MAX = 8192
+CONNECTIONS_MAX = 512
+"""On all ports together."""
 UPDATE_SECONDS_MAX = 60.0
 """The proxy is unhealthy once an update of the kernel's table has been failing for this long."""
 DELETION_TAINT = "ToBeDeletedByClusterAutoscaler"
@@ -37,15 +41,39 @@ def is_eligible(node: Mapping[str, Any]) -> bool:
     return not node.get("metadata", {}).get("deletionTimestamp") and all(t.get("key") != DELETION_TAINT for t in taints)
 
 
-def local_endpoints(services: Iterable[Service], backends: Mapping[Key, Backends]) -> dict[int, tuple[Key, int]]:
-    """By port: the Service, and how many ready endpoints it has on this node."""
-    counts = {}
-    for service in services:
-        if service.health_port:
-            slices = backends.get(service.key, Backends()).slices.values()
-            ready = {each.address for part in slices for each in part.endpoints if each.local and each.ready}
-            counts[service.health_port] = service.key, len(ready)
-    return counts
+def local_endpoints(backends: Backends) -> int:
+    """How many ready endpoints are on this node."""
+    slices = backends.slices.values()
+    return len({each.address for part in slices for each in part.endpoints if each.local and each.ready})
+
+
+class Connections:
+    """The open connections by the client's address. One too many closes the oldest of the client that has the most."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, list[asyncio.StreamWriter]] = {}
+        self._count = 0
+
+    @contextmanager
+    def counting(self, writer: asyncio.StreamWriter) -> Iterator[None]:
+        client = (writer.get_extra_info("peername") or ("",))[0]
+        self._open.setdefault(client, []).append(writer)
+        self._count += 1
+        if self._count > CONNECTIONS_MAX:
+            busiest = max(self._open, key=lambda each: len(self._open[each]))
+            self._close(busiest, self._open[busiest][0])
+        try:
+            yield
+        finally:
+            self._close(client, writer)
+
+    def _close(self, client: str, writer: asyncio.StreamWriter) -> None:
+        if writer in self._open.get(client, ()):
+            self._open[client].remove(writer)
+            self._count -= 1
+            if not self._open[client]:
+                del self._open[client]
+            writer.transport.abort()
 
 
 @dataclass(slots=True)
@@ -61,6 +89,7 @@ class HealthPorts:
     counts: dict[int, tuple[Key, int]] = field(default_factory=dict)
     servers: dict[int, asyncio.Server] = field(default_factory=dict)
     refused: set[int] = field(default_factory=set)
+    connections: Connections = field(default_factory=Connections)
     eligible: bool = True
     updating_since: float | None = None
     updated: str = ""
@@ -88,7 +117,7 @@ class HealthPorts:
         for port in ports - self.servers.keys():
             host = "127.0.0.1" if port == self.status_port else None
             try:
-                self.servers[port] = await asyncio.start_server(self._serve(port), host, port)
+                self.servers[port] = await asyncio.start_server(self._serve(port), host, port, limit=REQUEST_BYTES_MAX)
                 self.refused.discard(port)
             except OSError as error:
                 if port not in self.refused:
@@ -97,15 +126,14 @@ class HealthPorts:
 
     def _serve(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            try:
+            # The client may leave or send no request, and the Service may just have gone.
+            failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
+            with self.connections.counting(writer), suppress(*failures):
                 async with asyncio.timeout(REQUEST_SECONDS_MAX):
                     _method, target, *_ = (await reader.readuntil(b"\r\n\r\n")).split(maxsplit=2)
                     writer.write(self._response(port, target.partition(b"?")[0]))
-                    await writer.drain()
-            except (OSError, TimeoutError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError):
-                pass  # the client left, sent no request, or the Service has just gone
-            finally:
-                writer.close()
+                    writer.close()
+                    await writer.wait_closed()
 
         return answer
 

@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Sequence
 
 from knarr.network.elements import Difference, Elements
-from knarr.network.nft import ClusterTable, Nft, forget_flows
+from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, forget_flows
 from knarr.network.pod_ranges import networks
 from knarr.network.routes import TUNNEL
 
@@ -38,6 +38,7 @@ def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
             table,
             f"delete {table}",
             f"{table} {{",
+            LOOPBACK_GUARD,  # the table of Services has it too, but may come after the first pod
             "chain postrouting {",
             "type nat hook postrouting priority srcnat;",
             *lines,

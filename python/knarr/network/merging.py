@@ -9,6 +9,7 @@ A key exists as long as any object has it. If several do, the first in sorted or
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Generic, NamedTuple, TypeVar
 
@@ -49,24 +50,29 @@ class Merged(Generic[Value]):
 
     def __init__(self) -> None:
         self._parts: dict[Owner, Maps[Value]] = {}
-        # Nearly all keys have one owner, and a set for each would double the memory.
-        self._owners: dict[str, dict[str, Owner | set[Owner]]] = {}
+        # Nearly all keys have one owner, and a sorted list for each would double the memory.
+        self._owners: dict[str, dict[str, Owner | list[Owner]]] = {}
         self._before: dict[tuple[str, str], Value | None] | None = None
 
     def get(self, name: str, key: str) -> Value | None:
         owners = self._owners.get(name, {}).get(key)
         if owners is None:
             return None
-        return self._parts[min(owners) if isinstance(owners, set) else owners][name][key]
+        return self._parts[owners[0] if isinstance(owners, list) else owners][name][key]
 
     def has_entries(self, name: str) -> bool:
         return name in self._owners
 
+    def names(self) -> set[str]:
+        """Of all maps, also of empty ones."""
+        return {name for part in self._parts.values() for name in part}
+
     def whole(self) -> dict[str, dict[str, Value]]:
         return merge(self._parts[owner] for owner in sorted(self._parts))
 
-    def put(self, owner: Owner, part: Maps[Value]) -> None:
-        """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards."""
+    def put(self, owner: Owner, part: Maps[Value]) -> int:
+        """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards.
+        Returns how many have changed."""
         changes = list(compare(self._parts.get(owner, {}), part))
         if self._before is not None:
             for name, key, _, _ in changes:
@@ -80,6 +86,7 @@ class Merged(Generic[Value]):
             self._parts[owner] = part
         else:
             self._parts.pop(owner, None)
+        return len(changes)
 
     def take(self) -> list[Change[Value]] | None:
         """The changes since the last call. None at the first one: everything is new, so use `whole`."""
@@ -96,16 +103,16 @@ class Merged(Generic[Value]):
     def _claim(self, name: str, key: str, owner: Owner) -> None:
         keys = self._owners.setdefault(name, {})
         others = keys.get(key)
-        if isinstance(others, set):
-            others.add(owner)
+        if isinstance(others, list):
+            insort(others, owner)
         else:
-            keys[key] = owner if others is None else {others, owner}
+            keys[key] = owner if others is None else sorted((others, owner))
 
     def _release(self, name: str, key: str, owner: Owner) -> None:
         keys = self._owners[name]
         owners = keys[key]
-        if isinstance(owners, set):
-            owners.remove(owner)
+        if isinstance(owners, list):
+            del owners[bisect_left(owners, owner)]
             if len(owners) == 1:
                 keys[key] = owners.pop()
             return

@@ -20,6 +20,7 @@ from functools import cache, cached_property, partial
 from knarr.kits.memory import release_memory
 from knarr.network import conntrack, netlink
 from knarr.network.elements import (
+    AFFINITY_PREFIX,
     MASQUERADE,
     NODE_PORT,
     NUMBER,
@@ -44,8 +45,18 @@ LOCK = threading.RLock()
 """libnftables has global state, so only one thread may use it at a time."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
-# unused chains and sets cost little; with this many beyond twice those of the last load, the table is loaded again
-SPARE_NAMES_MAX = 1000
+# Unused chains and sets are deleted when so many names, or so much text of rules, have been added.
+SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
+LOOPBACK_GUARD = """
+    chain to_loopback { iifname "lo*" accept; ct direction reply accept; drop; }
+    chain loopback {
+        type filter hook prerouting priority mangle;
+        ip daddr 127.0.0.0/8 goto to_loopback
+        ip saddr 127.0.0.0/8 goto to_loopback
+    }
+"""
+"""The CNI plugin portmap sets `route_localnet`, after which the kernel accepts loopback addresses from pods
+(CVE-2020-8558). This comes before NAT, so it also covers a hostPort on 127.0.0.1."""
 
 
 class NftError(Exception):
@@ -144,7 +155,7 @@ class Table(ABC):
         self.chains: set[Chain] = set()
         self.loaded = False
         self._declared: set[str] = set()
-        self._names_max = 0
+        self._added_names = self._added_characters = 0
         self._written = False
 
     @property
@@ -161,7 +172,7 @@ class Table(ABC):
         """The commands that create the table without elements, replacing the existing one."""
 
     def declaration(self, name: str) -> str:
-        """The type of a set that exists only while it is used; "" if `base` contains it."""
+        """The definition of a set or map that exists only while it is used; "" if `base` contains it."""
         return ""
 
     def apply(self, wanted: Elements) -> int:
@@ -177,10 +188,31 @@ class Table(ABC):
         must not change meanwhile."""
         changes = desired.take()
         try:
-            return await asyncio.to_thread(self._update, changes, desired.whole)
+            return await asyncio.to_thread(self._follow, changes, desired)
         except BaseException:
             desired.forget_changes()
             raise
+
+    def _follow(self, changes: Difference | None, desired: Desired) -> int:
+        with LOCK:
+            count = self._update(changes, desired.whole)
+            if self._added_names > SPARE_NAMES_MAX or self._added_characters > SPARE_CHARACTERS_MAX:
+                self._delete_unused(*desired.in_use())
+                release_memory()
+            elif count > ELEMENTS_PER_COMMAND:
+                release_memory()  # libnftables has freed about a kilobyte for each element
+            return count
+
+    def _delete_unused(self, chains: set[Chain], maps: set[str]) -> None:
+        """Loading the table again would cost as much as all its objects, and end every client's session affinity."""
+        table, names = self.qualified_name, [chain.name for chain in self.chains - chains]
+        commands = [f"{verb} chain {table} {name}" for verb in ("flush", "delete") for name in names]
+        commands += [f"delete set {table} {name}" for name in self._declared - maps if self.declaration(name)]
+        if commands:
+            self._run(commands)
+        self.chains &= chains
+        self._declared &= maps
+        self._added_names = self._added_characters = 0
 
     def _update(self, changes: Difference | None, whole: Callable[[], Elements]) -> int:
         with LOCK:
@@ -188,14 +220,10 @@ class Table(ABC):
             if self.loaded and not self.nft.monitor.is_intact(self.qualified_name):
                 log.warning("another program changed a table, loading it again: table=%s", self.qualified_name)
                 self.loaded = False
-            if changes is not None and self.loaded and len(self.chains) + len(self._declared) <= self._names_max:
+            if changes is not None and self.loaded:
                 return self._write(replace(changes, chains=[c for c in changes.chains if c not in self.chains]))
             self.loaded, self.chains, self._declared = False, set(), set()
-            count = self._write(difference({}, set(), whole()))
-            self._names_max = 2 * (len(self.chains) + len(self._declared)) + SPARE_NAMES_MAX
-            if count > ELEMENTS_PER_COMMAND:
-                release_memory()  # libnftables has freed about a kilobyte for each element
-            return count
+            return self._write(difference({}, set(), whole()))
 
     def _write(self, changes: Difference) -> int:
         if self.loaded and not changes:
@@ -203,16 +231,24 @@ class Table(ABC):
         commands = [] if self.loaded else self.base()
         for name in sorted(set(changes.maps) - self._declared):
             if declaration := self.declaration(name):
-                commands.append(f"add set {self.qualified_name} {name} {{ {declaration} }}")
+                kind = "map" if " : " in declaration else "set"
+                commands.append(f"add {kind} {self.qualified_name} {name} {{ {declaration} }}")
+                self._added_names += 1
         commands += commands_of(changes, self.qualified_name)
-        replaces, self.loaded = not self.loaded, False
-        with self.nft.monitor.own_transaction(self.qualified_name, replaces):
-            self.nft.run("\n".join(commands))
-        self.loaded = True
+        replaces = not self.loaded
+        self._run(commands)
+        self._added_names += len(changes.chains)
+        self._added_characters += sum(len(command) for command in commands if command.startswith("add rule"))
         self.chains.update(changes.chains)
         self._declared.update(changes.maps)
         self.changed(changes, replaces)
         return len(changes.delete) + len(changes.add)
+
+    def _run(self, commands: list[str]) -> None:
+        replaces, self.loaded = not self.loaded, False
+        with self.nft.monitor.own_transaction(self.qualified_name, replaces):
+            self.nft.run("\n".join(commands))
+        self.loaded = True
 
     def changed(self, changes: Difference, replaced: bool) -> None:  # noqa: B027 (optional)
         """Called after each change. replaced: the whole table was loaded, and `changes` has all its elements."""
@@ -250,25 +286,22 @@ class ServiceTable(ClusterTable):
 
     def __init__(self, nft: Nft, cluster_cidr: str) -> None:
         super().__init__(nft, cluster_cidr)
-        self._udp: dict[str, dict[str, str]] = {}
+        self._udp = conntrack.UdpTargets()
 
     def base(self) -> list[str]:
         return base(self.cluster_cidr)
 
+    def declaration(self, name: str) -> str:
+        """The default timeout is there because nftables 1.0.2 ignores the one in a rule. Without a size, the kernel
+        allows 65,535 clients, and reserves no memory for them."""
+        if not name.startswith(AFFINITY_PREFIX):
+            return ""
+        return f"typeof ip saddr . {SERVICE} : {NUMBER}; flags dynamic,timeout; timeout {AFFINITY_SECONDS}s;"
+
     def changed(self, changes: Difference, replaced: bool) -> None:
         """Forget flows to removed endpoints. Packets of known flows skip the table, so they would still go there."""
-        deleted = [(name, key) for name, key in changes.delete if conntrack.is_udp(key)]
-        added = [(name, key, value) for name, key, value in changes.add if conntrack.is_udp(key)]
-        if not (deleted or added or (replaced and self._udp)):
-            return
-        gone = {key: set[conntrack.Address]() for key in conntrack.targets(self._udp)}
-        if replaced:
-            self._udp = {}
-        for name, key in deleted:
-            del self._udp[name][key]
-        for name, key, value in added:
-            self._udp.setdefault(name, {})[key] = value
-        forget_flows(partial(conntrack.stale, wanted=gone | conntrack.targets(self._udp)))
+        if wanted := self._udp.update(changes.delete, changes.add, replaced):
+            forget_flows(partial(conntrack.stale, wanted=wanted))
 
 
 def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
@@ -313,8 +346,9 @@ class PolicyTable(ClusterTable):
 def base(cluster_cidr: str) -> list[str]:
     """The table without elements, replacing the existing one.
 
-    `affinity` has a default timeout because nftables 1.0.2 ignores the one in a rule. A pod's packet that conntrack
-    finds invalid is dropped: it would skip NAT, and its receiver would reset the connection.
+    A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
+    connection. Only the first NAT of a connection counts, so one that changes nothing keeps the rules of hostPorts away
+    from the ports in `host_owned`.
     """
     service, node = SERVICE, NODE_PORT
     target = "ip daddr . th dport"
@@ -328,19 +362,16 @@ table ip {TABLE} {{
     map node_endpoints {{ typeof {node} . {NUMBER} : {target}; }}
     map ids {{ typeof {service} . {NUMBER} : {NUMBER}; }}
     map node_ids {{ typeof {node} . {NUMBER} : {NUMBER}; }}
-    map affinity {{
-        typeof ip saddr . {service} : {NUMBER}
-        size 65535
-        flags dynamic,timeout
-        timeout {AFFINITY_SECONDS}s
-    }}
     map guarded {{ typeof {service} : verdict; }}
     set cluster {{ type ipv4_addr; flags interval; elements = {{ {cluster_cidr} }}; }}
     set addresses {{ type ipv4_addr; }}
     set refused {{ typeof {service}; }}
     set refused_node_ports {{ typeof {node}; }}
     set hairpin {{ type ipv4_addr . ipv4_addr; }}
-
+    set host_owned {{ typeof {service}; }}
+{LOOPBACK_GUARD}
+    chain host_prerouting {{ type nat hook prerouting priority -105; {service} @host_owned dnat to ip daddr; }}
+    chain host_output {{ type nat hook output priority -105; {service} @host_owned dnat to ip daddr; }}
     chain pick {{ dnat ip to {service} . {NUMBER} map @endpoints; }}
     chain pick_node {{ dnat ip to {node} . {NUMBER} map @node_endpoints; }}
     chain services {{

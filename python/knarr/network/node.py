@@ -15,7 +15,9 @@ from knarr.network import bridge, dns, firewall, kernel, nft, pod_ranges
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.enforcer import Enforcer, NetworkError
 from knarr.network.host_ports import HostPorts
+from knarr.network.host_scanner import HostScanner
 from knarr.network.link_monitor import LinkMonitor
+from knarr.network.listeners import Socket
 from knarr.network.masquerade import MasqueradeTable
 from knarr.network.proxy import Proxy
 from knarr.network.reach import PodRoutes
@@ -46,11 +48,14 @@ class NetworkConfig:
     dns_address: str = ""
     api_address: str = ""
     dns_stub_domains: dns.StubDomains = field(default_factory=dict)
+    cluster_ports: tuple[int, ...] = ()
+    cluster_servers: tuple[tuple[str, int], ...] = ()
 
 
 class NodeNetwork:
     """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox.
-    own_node: returns its Node object. The attribute cluster_cidr has the ranges of all pods, with the added ones."""
+    own_node: returns its Node object. host_ports: returns the Pod for each hostPort. The attribute cluster_cidr has the
+    ranges of all pods, with the added ones."""
 
     def __init__(
         self,
@@ -61,6 +66,7 @@ class NodeNetwork:
         pod_cidrs: Callable[[], Sequence[str]],
         pods: Callable[[], Iterable[LocalPod]],
         own_node: Callable[[], Mapping[str, Any]] = dict,
+        host_ports: Callable[[], Mapping[Socket, Object]] = dict,
     ) -> None:
         self._config, self._pod_cidrs = config, pod_cidrs
         node, address, tables = config.node_name, config.dns_address, nft.Nft()
@@ -69,10 +75,13 @@ class NodeNetwork:
         domain, stub_domains = config.cluster_domain, config.dns_stub_domains
         self._dns = dns.ClusterDns(domain, config.resolv_conf, address, tables, stub_domains) if address else None
         services = nft.ServiceTable(tables, config.cluster_cidr)
+        scanner = HostScanner(config.cluster_ports, config.cluster_servers, host_ports, config.own_network)
         self._proxy = Proxy(
-            client, record, node, services, self._dns, frozenset({address} if address else ()), own_node
+            client, record, node, services, self._dns, frozenset({address} if address else ()), own_node, scanner
         )
-        self._routes = PodRoutes(client, record, node, config.cluster_cidr, config.pod_routing == "vxlan")
+        self._routes = PodRoutes(
+            client, record, node, config.cluster_cidr, config.pod_routing == "vxlan", self._proxy.set_node
+        )
         self._service_routes = ServiceRoutes(client, record, own_node)
         self._enforcer = Enforcer(client, record, node, tables, config.cluster_cidr, self._local, config.own_network)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr)
@@ -104,12 +113,13 @@ class NodeNetwork:
 
             # The network of another runtime may have no bridge.
             start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
+            start("node-addresses", self._routes.nodes.informer.run)
             start("pod-ranges", self._ranges.informer.run)
             # Without the added ranges, the other tasks would remove what the previous process made for them.
             await self._ranges.informer.synced.wait()
             hint = "check the output of `iptables -S`"
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
-            start("service-proxy", self._proxy.run)
+            start("service-proxy", self._run_proxy)
             start("network-policies", self._enforcer.run)
             if self._dns is not None:
                 start("cluster-dns", partial(self._serve_dns, self._dns))
@@ -125,6 +135,14 @@ class NodeNetwork:
         """Wait until the policies for the pod's running sandbox are in force. new: it has had no container yet. Raises
         NetworkError."""
         await self._enforcer.secure_pod(uid, new)
+
+    def check_host_ports(self) -> None:
+        """Call it when a pod with hostPorts starts."""
+        self._proxy.rescan()
+
+    async def _run_proxy(self) -> None:
+        await self._routes.nodes.informer.synced.wait()  # before that, it could take the ports of other nodes
+        await self._proxy.run()
 
     async def _configure_kernel(self) -> None:
         await asyncio.to_thread(kernel.configure)

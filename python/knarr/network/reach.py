@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
 from knarr.client import Client, Resource
@@ -20,9 +21,19 @@ HINT = f"check the link with the node's address; tunnels need the module vxlan a
 
 
 class PodRoutes:
-    """The routes from one node to all others' pods. cluster_cidr: the ranges of all pods."""
+    """The routes from one node to all others' pods. cluster_cidr: the ranges of all pods. on_node: also gets each
+    changed Node by name, or None for a deleted one."""
 
-    def __init__(self, client: Client, record: Record, node: str, cluster_cidr: str, always_tunnel: bool) -> None:
+    def __init__(
+        self,
+        client: Client,
+        record: Record,
+        node: str,
+        cluster_cidr: str,
+        always_tunnel: bool,
+        on_node: Callable[[str, dict[str, Any] | None], None] = lambda _name, _node: None,
+    ) -> None:
+        self._on_node = on_node
         self._router, self._cluster_cidr = Router(node, always_tunnel), cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._changed = Latch()
@@ -33,11 +44,9 @@ class PodRoutes:
         self._changed.set()
 
     async def run(self) -> None:
-        """Watch the API until cancelled."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.nodes.informer.run())
-            await self.nodes.informer.synced.wait()
-            await reconcile(self.step, HINT, self._changed)
+        """Until cancelled. The caller runs the informer of `nodes`."""
+        await self.nodes.informer.synced.wait()
+        await reconcile(self.step, HINT, self._changed)
 
     async def step(self) -> None:
         """Bring the kernel up to date. Raises OSError."""
@@ -51,7 +60,9 @@ class PodRoutes:
         self.nodes.report_conflicts(reasons)
 
     def _put(self, node: dict[str, Any], warn: Warn) -> None:
+        self._on_node(node["metadata"]["name"], node)
         self._pending[node["metadata"]["name"]] = peer_of(node, warn)
 
     def _remove(self, key: Key) -> None:
+        self._on_node(key[1], None)
         self._pending[key[1]] = None

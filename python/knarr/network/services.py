@@ -6,7 +6,8 @@ Source: Kubernetes' Service and EndpointSlice API, kube-proxy 1.34 (`pkg/proxy/s
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from knarr.network.values import (
@@ -27,6 +28,9 @@ HEADLESS_LABEL = "service.kubernetes.io/headless"
 PROXY_NAME_LABEL = "service.kubernetes.io/service-proxy-name"
 SOURCE_RANGES_ANNOTATION = "service.beta.kubernetes.io/load-balancer-source-ranges"
 AFFINITY_SECONDS = 10800
+EXTERNAL_IPS_MAX = 1000
+SOURCE_RANGES_MAX = 10_000
+NO_ADDRESSES: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +47,8 @@ class ServicePort:
 class Service:
     """The relevant fields of a Service. addresses: cluster and external ones, which are treated the same; empty if it
     is headless. balanced: this node is its load balancer. sources: who may use the load balancer's addresses `guarded`.
-    health_port: where this node says whether it has endpoints; 0 for none."""
+    health_port: where this node says whether it has endpoints; 0 for none. balancers: the external addresses that are
+    from its status. granted: the protocols and ports that it has there; None for all."""
 
     namespace: str
     name: str
@@ -61,10 +66,27 @@ class Service:
     sources: tuple[str, ...] = ()
     guarded: tuple[str, ...] = ()
     health_port: int = 0
+    balancers: frozenset[str] = NO_ADDRESSES
+    granted: frozenset[tuple[str, int]] | None = None
+    created: str = ""
 
     @property
     def key(self) -> Key:
         return self.namespace, self.name
+
+    @property
+    def has_rules(self) -> bool:
+        return self.proxied and not self.headless and not self.external_name
+
+    def addresses_for(self, port: ServicePort) -> list[str]:
+        """The external IPv4 addresses on which it asks for this port."""
+        withheld = () if self.granted is None or (port.protocol, port.port) in self.granted else self.balancers
+        return [each for each in self.external_addresses if ":" not in each and each not in withheld]
+
+    def with_external(self, addresses: Iterable[str]) -> Service:
+        """With only these of its external addresses."""
+        kept = dict.fromkeys(addresses)
+        return replace(self, external_addresses=tuple(kept), guarded=tuple(a for a in self.guarded if a in kept))
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,9 +126,13 @@ class Backends:
 
     slices: dict[str, Slice] = field(default_factory=dict)
 
-    def size(self) -> int:
-        """The number of pairs of an endpoint and a port."""
-        return sum(len(each.endpoints) * len(each.ports) for each in self.slices.values())
+    def by_port(self) -> dict[tuple[str, str], Backends]:
+        """The slices that have endpoints, by the name and protocol of each port."""
+        found: dict[tuple[str, str], Backends] = {}
+        for name, each in self.slices.items():
+            for port in each.numbers if each.endpoints else ():
+                found.setdefault(port, Backends()).slices[name] = each
+        return found
 
     def endpoints(self, port: ServicePort, family: int) -> list[tuple[Endpoint, int]]:
         """(endpoint, port number) for a Service's port, each address once, in a stable order."""
@@ -129,12 +155,15 @@ def service_of(item: Object, warn: Warn = ignore) -> Service:
     kind = spec.get("type", "ClusterIP")
     cluster = spec.get("clusterIPs") or ([spec["clusterIP"]] if spec.get("clusterIP") else [])
     headless = kind != "ExternalName" and cluster[:1] == ["None"]
-    ingress = (item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []
+    is_balancer = kind == "LoadBalancer"
+    balanced = is_balancer and not spec.get("loadBalancerClass")
+    ingress = ((item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []) if is_balancer else []
     # A load balancer in the mode Proxy must see the traffic itself.
     direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
     balancers = addresses_of(direct, warn)
-    external = [*addresses_of(spec.get("externalIPs"), warn), *balancers]
-    sources = source_ranges(item)
+    external_ips = at_most(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
+    external = [*addresses_of(external_ips, warn), *balancers]
+    sources = at_most(SOURCE_RANGES_MAX, source_ranges(item), "source ranges", warn)
     local = spec.get("externalTrafficPolicy") == "Local" and (kind in ("NodePort", "LoadBalancer") or bool(external))
     affinity = 0
     if spec.get("sessionAffinity") == "ClientIP":
@@ -154,15 +183,30 @@ def service_of(item: Object, warn: Warn = ignore) -> Service:
         external_local=local,
         publish_not_ready=bool(spec.get("publishNotReadyAddresses")),
         proxied=PROXY_NAME_LABEL not in labels and HEADLESS_LABEL not in labels,
-        balanced=kind == "LoadBalancer" and not spec.get("loadBalancerClass"),
+        balanced=balanced,
         sources=tuple(map(str, parse_each(parse_network, sources, warn))),
         guarded=balancers if sources else (),  # also if no range is valid: then nobody is let in
-        health_port=(spec.get("healthCheckNodePort") or 0) if local else 0,
+        health_port=(spec.get("healthCheckNodePort") or 0) if local and is_balancer else 0,
+        balancers=frozenset(balancers) or NO_ADDRESSES,
+        granted=granted_ports(ingress) if balanced else None,
+        created=meta.get("creationTimestamp") or "",
     )
 
 
+def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
+    """The ports that the controller has checked; the spec may have others by now. None if the status names no port."""
+    ports = [port for each in ingress for port in each.get("ports") or ()]
+    return frozenset(((port.get("protocol") or "TCP").lower(), port.get("port")) for port in ports) or None
+
+
+def at_most(count: int, values: list[str], what: str, warn: Warn) -> list[str]:
+    if len(values) > count:
+        warn(f"only the first {count} {what} are used")
+    return values[:count]
+
+
 def addresses_of(texts: list[str] | None, warn: Warn) -> tuple[str, ...]:
-    return tuple(map(str, parse_each(parse_address, texts, warn)))
+    return parse_each(lambda text: text if CANONICAL_IPV4.fullmatch(text) else str(parse_address(text)), texts, warn)
 
 
 def source_ranges(item: Object) -> list[str]:

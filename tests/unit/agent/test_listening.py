@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 from knarr.agent.host import kubelet_directories
-from knarr.agent.node.used_ports import ports
+from knarr.agent.node import used_ports
 from knarr.agent.runtime import Container, ContainerState
+from knarr.network.listeners import Socket, parse_listeners
 
 TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1
@@ -20,8 +21,14 @@ TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retr
 """
 
 
-def test_what_listens_for_others() -> None:
-    assert ports("TCP", TCP) == {22, 6443}
+def test_a_node_reports_the_ports_that_others_can_reach(monkeypatch: pytest.MonkeyPatch) -> None:
+    now, found = 0.0, parse_listeners("tcp", TCP) | {Socket("", "udp", 51820)}
+    monkeypatch.setattr(used_ports, "listeners", lambda: found)
+    used = used_ports.UsedPorts([7443], lambda: now)
+    expected = "TCP/22,TCP/6443,TCP/7443,TCP/10053,TCP/10249,TCP/10256,TCP/40000,UDP/53,UDP/4789,UDP/10053"
+    assert used.annotation([("", "UDP", 53)]) == expected, "a new high UDP port may be a client's"
+    now = used_ports.EPHEMERAL_SECONDS
+    assert used.annotation([("", "UDP", 53)]) == f"{expected},UDP/51820"
 
 
 def test_the_names_of_logs_and_who_may_have_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

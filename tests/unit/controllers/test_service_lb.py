@@ -85,13 +85,13 @@ def test_a_port_that_is_taken_leaves_a_service_pending() -> None:
     assert addresses(made, "second") == ["10.0.0.1", "10.0.0.2"]
 
 
-def test_a_service_keeps_its_port_from_older_ones_and_from_programs_that_come_later() -> None:
+def test_a_service_keeps_its_port_from_older_ones_and_leaves_a_node_whose_program_comes_later() -> None:
     made = world(service("old", 8080), service("young", 80))
     old = made.objects[SERVICES, "d", "old"]
     made.put(SERVICES, old | {"spec": old["spec"] | {"ports": [{"port": 80, "protocol": "TCP"}]}})
     made.put(NODES, node("a", "10.0.0.1", listening="TCP/22,TCP/80"))
     made.settle()
-    assert addresses(made, "young") == ["10.0.0.1", "10.0.0.2"] and not addresses(made, "old")
+    assert addresses(made, "young") == ["10.0.0.2"] and not addresses(made, "old")
 
 
 def test_local_traffic_is_balanced_by_the_nodes_that_have_endpoints() -> None:
@@ -103,3 +103,21 @@ def test_local_traffic_is_balanced_by_the_nodes_that_have_endpoints() -> None:
     made.put(ENDPOINT_SLICES, {"metadata": {"name": "s", "namespace": "d", "labels": labels}, "endpoints": endpoints})
     made.settle()
     assert addresses(made, "web") == ["10.0.0.2"]
+
+
+def test_a_service_that_is_being_deleted_gets_no_used_port() -> None:
+    made = world(service("web"))
+    web = made.objects[SERVICES, "d", "web"]
+    deleted = web["metadata"] | {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["example.com/keep"]}
+    made.put(SERVICES, web | {"metadata": deleted, "spec": service("web", 22)["spec"]})
+    made.settle()
+    assert addresses(made, "web") == []
+
+
+def test_the_node_port_of_another_service_is_taken() -> None:
+    made = world(
+        service("other", type="NodePort", ports=[{"port": 80, "nodePort": 30080}]),
+        service("web", 30080),
+        service("own", ports=[{"port": 30081, "nodePort": 30081}]),
+    )
+    assert not addresses(made, "web") and addresses(made, "own")

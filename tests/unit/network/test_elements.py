@@ -24,7 +24,7 @@ from knarr.network.elements import (
     numbered,
 )
 from knarr.network.nft import base, commands_of
-from knarr.network.proxy import State
+from knarr.network.service_state import State
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice, service_of, slice_of, usable
 
 HTTP = ServicePort("http", "tcp", 80)
@@ -141,7 +141,7 @@ def test_with_affinity_an_endpoint_keeps_its_id_when_its_number_changes() -> Non
     before, after = (
         elements_of(service(affinity_seconds=60), backends(*behind), numbering) for behind in (endpoints, endpoints[1:])
     )
-    assert after.chains == {Choice(2, affinity=60)}
+    assert after.chains == {Choice(2, affinity=60, namespace="d")}
     assert after.maps["endpoints"].items() < before.maps["endpoints"].items()
     drawn = [after.maps["ids"][f"10.96.0.5 . tcp . 80 . {number}"] for number in ("0x6b0000", "0x6b0001")]
     reached = [after.maps["endpoints"][f"10.96.0.5 . tcp . 80 . {each}"] for each in drawn]
@@ -191,7 +191,8 @@ def test_a_udp_flow_stays_with_a_terminating_endpoint_as_long_as_that_serves(ser
     made = elements_of(service(ports=(ServicePort("", "udp", 53),)), behind, {})
     assert made.chains == {Choice(1)}, "new flows go to the ready one"
     flow = conntrack.Flow(("10.96.0.5", 53), (ending.address, 53))
-    assert conntrack.stale(flow, conntrack.targets(made.maps)) != serving
+    targets = conntrack.UdpTargets().update([], difference({}, set(), made).add)
+    assert conntrack.stale(flow, targets) != serving
 
 
 def test_of_two_slices_with_the_same_endpoint_the_one_for_this_node_counts() -> None:

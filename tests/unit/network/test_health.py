@@ -7,9 +7,10 @@ import asyncio
 import json
 import socket
 
+import pytest
 from knarr.network.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
 from knarr.network.metrics import SYNC
-from knarr.network.services import Backends, Endpoint, Service, Slice
+from knarr.network.services import Backends, Endpoint, Slice
 
 KEY = ("d", "web")
 
@@ -30,11 +31,10 @@ def free_port() -> int:
 
 async def test_a_port_says_how_many_endpoints_are_here() -> None:
     port = free_port()
-    service = Service(*KEY, health_port=port)
     endpoints = (Endpoint("10.0.0.1", local=True), Endpoint("10.0.0.2"), Endpoint("10.0.0.3", ready=False, local=True))
     behind = Backends({"a": Slice("d", "a", "web", 4, (), endpoints)})
     async with HealthPorts() as health:
-        await health.apply(local_endpoints([service], {KEY: behind}))
+        await health.apply({port: (KEY, local_endpoints(behind))})
         code, headers, told = await ask(port)
         assert (code, headers["X-Load-Balancing-Endpoint-Weight"]) == (200, "1")
         assert json.loads(told) == {
@@ -42,7 +42,7 @@ async def test_a_port_says_how_many_endpoints_are_here() -> None:
             "localEndpoints": 1,
             "serviceProxyHealthy": True,
         }
-        await health.apply(local_endpoints([service], {}))
+        await health.apply({port: (KEY, local_endpoints(Backends()))})
         assert (await ask(port))[0] == 503
         await health.apply({})
         with socket.create_server(("", port)):
@@ -88,3 +88,19 @@ async def test_the_status_port_is_on_loopback_and_opens_once_it_is_free() -> Non
             SYNC.start("IPv4")
             assert "kubeproxy_sync_proxy_rules_duration_seconds_count" in (await ask(port, "/metrics"))[2]
             assert (await ask(port, "/configz"))[0] == 404
+
+
+async def test_a_client_with_many_connections_loses_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.network.health.CONNECTIONS_MAX", 3)
+    monkeypatch.setattr("knarr.network.health.REQUEST_SECONDS_MAX", None)
+    async with HealthPorts(port := free_port()) as health, asyncio.timeout(120):
+        await health.apply({})
+        opened = [
+            await asyncio.open_connection("127.0.0.1", port, local_addr=(f"127.0.0.{n}", 0)) for n in (1, 2, 2, 2)
+        ]
+        assert await opened[1][0].read() == b""
+        opened.pop(1)[1].close()
+        for reader, writer in opened:
+            writer.write(b"GET /livez HTTP/1.1\r\n\r\n")
+            assert (await reader.read()).startswith(b"HTTP/1.1 200")
+            writer.close()

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from knarr.client.protocol import Client
+from knarr.network.listeners import Socket
 from knarr.network.node import LocalPod, NetworkConfig, NetworkError, NodeNetwork
 
 from ..config import AgentConfig
@@ -41,9 +42,17 @@ class Networking:
             dns_address=config.dns_address,
             api_address=config.api_address,
             dns_stub_domains=config.dns_stub_domains,
+            cluster_ports=(config.port, *config.cluster_ports),
+            cluster_servers=config.cluster_servers,
         )
         self._network = NodeNetwork(
-            settings, client, record=recorder.record, pod_cidrs=pod_cidrs, pods=self._pods, own_node=own_node
+            settings,
+            client,
+            record=recorder.record,
+            pod_cidrs=pod_cidrs,
+            pods=self._pods,
+            own_node=own_node,
+            host_ports=self._host_ports,
         )
 
     @property
@@ -54,11 +63,22 @@ class Networking:
     def _pods(self) -> list[LocalPod]:
         return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
 
+    def _host_ports(self) -> dict[Socket, dict[str, Any]]:
+        """A pod in the host's network has no rules: it listens like any program."""
+        return {
+            Socket(address, protocol.lower(), port): worker.pod
+            for worker in self._workers.values()
+            if not worker.ended and not worker.pod["spec"].get("hostNetwork")
+            for address, protocol, port in worker.demands.ports
+        }
+
     async def run(self) -> None:
         await self._network.run()
 
     async def secure_pod(self, uid: str) -> None:
         """Wait until the pod's NetworkPolicies are in force. Raises StartFailed."""
+        if self._workers[uid].demands.ports:
+            self._network.check_host_ports()
         try:
             await self._network.secure_pod(uid, new=not self._workers[uid].containers)
         except NetworkError as error:

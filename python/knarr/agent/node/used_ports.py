@@ -1,52 +1,33 @@
-"""The ports in use on this node, for an annotation of the Node. Services of type LoadBalancer must not take them.
-
-Ephemeral ports are left out, because they change with every client. Source: proc_net_tcp,
-udp(7).
-"""
+"""The ports in use on this node, for an annotation of the Node. Services of type LoadBalancer must not take them."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from itertools import takewhile
-from pathlib import Path
+import time
+from collections.abc import Callable, Iterable
+
+from knarr.network.host_scanner import reserved_ports
+from knarr.network.listeners import listeners
 
 ANNOTATION = "knarr.dev/listening"
 EPHEMERAL = 32768
-_READ_BYTES = 256
-"""The kernel searches its table of connections until it has filled the buffer."""
-_TABLES = {"TCP": ("tcp", "tcp6"), "UDP": ("udp", "udp6")}
-_LISTENING = {"TCP": "0A", "UDP": "07"}
-"""TCP_LISTEN; a datagram socket that is bound and not connected."""
+EPHEMERAL_SECONDS = 5.0
+"""A high UDP port counts once it has been open for this long. Most belong to clients and would churn the Node."""
+PORTS_MAX = 4096
+"""Keeps the annotation small. The service proxy protects the other ports too."""
 
 
-def ports(protocol: str, table: str) -> set[int]:
-    """Ports with a listener that is not on loopback. table: the text of /proc/net/tcp or a similar file."""
-    found = set()
-    for line in table.splitlines()[1:]:
-        fields = line.split()
-        address, _, port = fields[1].rpartition(":")
-        # Words are in the machine's byte order: 127.0.0.1 is 0100007F on the usual ones.
-        loopback = address.endswith("7F") if len(address) == 8 else address == "0" * 24 + "01000000"
-        if fields[3] == _LISTENING[protocol] and not loopback and int(port, 16) < EPHEMERAL:
-            found.add(int(port, 16))
-    return found
+class UsedPorts:
+    """cluster_ports: TCP ports that count even while nothing listens on them."""
 
+    def __init__(self, cluster_ports: Iterable[int], clock: Callable[[], float] = time.monotonic) -> None:
+        self._reserved, self._clock = reserved_ports(cluster_ports), clock
+        self._first_seen: dict[tuple[str, int], float] = {}
 
-def _read(protocol: str, table: str) -> str:
-    """TCP's listeners come first. After them, a master has a line for each node's connections."""
-    with Path("/proc/net", table).open("rb", buffering=_READ_BYTES) as file:
-        header = file.readline()
-        lines = takewhile(lambda line: line.split()[3] == b"0A", file) if protocol == "TCP" else file
-        return b"".join((header, *lines)).decode()
-
-
-def listening(host_ports: Iterable[tuple[str, str, int]]) -> str:
-    """`TCP/22,TCP/6443`: ports of programs in this network namespace, and host ports of pods."""
-    found = {(protocol, port) for _, protocol, port in host_ports}
-    for protocol, tables in _TABLES.items():
-        for table in tables:
-            try:
-                found |= {(protocol, port) for port in ports(protocol, _read(protocol, table))}
-            except FileNotFoundError:  # a kernel without IPv6
-                continue
-    return ",".join(f"{protocol}/{port}" for protocol, port in sorted(found))
+    def annotation(self, host_ports: Iterable[tuple[str, str, int]]) -> str:
+        """`TCP/22,TCP/6443`: with the ports of programs in this network namespace, and these host ports of pods."""
+        now, found = self._clock(), {each[1:] for each in listeners() if not each.is_loopback}
+        high = (each for each in found if each[0] == "udp" and each[1] >= EPHEMERAL)
+        self._first_seen = {each: self._first_seen.get(each, now) for each in high}
+        found -= {each for each, seen in self._first_seen.items() if now - seen < EPHEMERAL_SECONDS}
+        found |= self._reserved | {(protocol.lower(), port) for _, protocol, port in host_ports}
+        return ",".join(f"{protocol.upper()}/{port}" for protocol, port in sorted(found)[:PORTS_MAX])

@@ -10,6 +10,7 @@ from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
 from knarr.cluster import (
@@ -21,11 +22,14 @@ from knarr.cluster import (
     node_settings,
     notify,
     registration,
+    stores,
 )
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
 log = logging.getLogger(__name__)
+
+HTTPS_PORT = 443
 
 if TYPE_CHECKING:
     from knarr.agent.agent import Companion, CompanionTask
@@ -47,6 +51,8 @@ def for_cluster(config: Config) -> None:
         cluster_dns=(dns,),
         api_address=config.service_address(1),
         cluster_cidr=config.cluster_cidr,
+        cluster_ports=(config.port, config.port + 1, config.forwarder_port),
+        cluster_servers=cluster_servers(config),
         bind=config.node_ip,
         tls_cert=paths.pki / "kubelet.crt",
         tls_key=paths.pki / "kubelet.key",
@@ -98,6 +104,14 @@ def for_cluster(config: Config) -> None:
     # hollow pods have no network
     with node_netns.claimed(config) if config.real else nullcontext():
         start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
+
+
+def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
+    """The host and port of each server that this host depends on. The masters must reach a new member before its
+    address is known here, so the port for replication counts on all hosts."""
+    named = (config.join, config.control_plane_endpoint, *masters.known(config), *stores.members(config))
+    servers = (urlsplit(f"//{each}") for each in named if each)
+    return (("", config.port + 1), *((each.hostname, each.port or HTTPS_PORT) for each in servers if each.hostname))
 
 
 def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Sequence[CompanionTask] = ()) -> None:

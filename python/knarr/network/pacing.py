@@ -1,0 +1,77 @@
+"""Gives each namespace a share of the time of one network task.
+
+A namespace that has used up its share waits. Its changes are combined meanwhile, so it only gets them later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import Context
+
+from knarr.kits.shares import TENANT, FairRate
+
+CPU_SHARE = 0.1
+BURST_CPU_SECONDS = 2.0
+TURN_SECONDS = 0.02
+"""How long a task computes before it lets the others run."""
+ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 20e-6, 100e-6
+"""About what libnftables and the kernel need. One transaction serves many namespaces, so it cannot be measured."""
+
+
+class Pacer:
+    """Counts the CPU time of a task that works for many namespaces. charged_seconds: for all of them."""
+
+    def __init__(
+        self, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.thread_time
+    ) -> None:
+        self._rate, self._cpu_clock = FairRate(CPU_SHARE, BURST_CPU_SECONDS, clock), cpu_clock
+        self.charged_seconds = 0.0
+
+    def delay(self, namespace: str) -> float:
+        """The seconds until the namespace may go on."""
+        return _context(namespace).run(self._rate.delay)
+
+    def charge(self, namespace: str, cpu_seconds: float) -> None:
+        self.charged_seconds += cpu_seconds
+        _context(namespace).run(self._rate.charge, cpu_seconds)
+
+    @contextmanager
+    def charging(self, namespace: str) -> Iterator[None]:
+        began = self._cpu_clock()
+        try:
+            yield
+        finally:
+            self.charge(namespace, self._cpu_clock() - began)
+
+
+def _context(namespace: str) -> Context:
+    context = Context()
+    context.run(TENANT.set, namespace)
+    return context
+
+
+class Alarm:
+    """Calls `ring` once the first of some namespaces may go on."""
+
+    def __init__(self, pacer: Pacer, ring: Callable[[], None]) -> None:
+        self._pacer, self._ring = pacer, ring
+        self._timer: asyncio.TimerHandle | None = None
+
+    def set(self, namespaces: Iterable[str]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        delay = min(map(self._pacer.delay, namespaces), default=None)
+        self._timer = None if delay is None else asyncio.get_running_loop().call_later(delay, self._ring)
+
+
+async def run_in_turns(steps: Iterable[None]) -> None:
+    """Exhaust a generator, and let other tasks run in between."""
+    began = time.monotonic()
+    for _ in steps:
+        if time.monotonic() - began > TURN_SECONDS:
+            # A request takes many passes of the event loop, and without a delay it would get only one in each turn.
+            await asyncio.sleep(TURN_SECONDS / 10)
+            began = time.monotonic()

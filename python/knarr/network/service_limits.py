@@ -1,0 +1,142 @@
+"""What a Service may cost a node. Addresses, ports and endpoints multiply, so small objects could use up its memory.
+
+The unit is an entry: about one element of nftables. A Service beyond its limit keeps the part that fits.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import NamedTuple
+
+from knarr.network.services import Backends, Endpoint, Key, Service, Slice
+
+ENTRIES_MAX = 50_000
+NAMESPACE_ENTRIES_MAX = 200_000
+NAMESPACE_HEALTH_PORTS_MAX = 500
+CHAIN_ENTRIES = 50
+"""For the chains of session affinity or of source ranges, which a Service may not share with any other."""
+RANGE_ENTRIES = 2
+DNS_PORTS_PER_ENTRY = 8
+ENDPOINTS_MIN = 10
+"""External addresses are left out before a Service gets fewer endpoints than this."""
+
+
+class Fitted(NamedTuple):
+    """entries: what it costs now. needed: what all of it would cost. omitted: the kinds of parts that were cut."""
+
+    service: Service
+    backends: Backends
+    entries: int
+    needed: int
+    omitted: tuple[str, ...] = ()
+
+
+class _Costs:
+    """The entries of a Service's parts. base: without any endpoint."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        addresses = len(service.cluster_addresses) + len(service.external_addresses)
+        ports = service.ports if service.has_rules else ()
+        self._keys = {(port.name, port.protocol): addresses + bool(port.node_port) for port in ports}
+        self.copies = 2 if service.affinity_seconds else 1
+        self.fixed = 1 + CHAIN_ENTRIES * (bool(service.affinity_seconds) + bool(service.guarded))
+        self.fixed += RANGE_ENTRIES * len(service.sources) if service.guarded else 0
+        # A port of an external address also has a claim, and perhaps a guard.
+        further = len(service.external_addresses) + len(service.guarded)
+        self.base = self.fixed + max(sum(self._keys.values()) + further * len(ports), len(service.ports))
+
+    def of_endpoint(self, part: Slice) -> tuple[int, int]:
+        """For one on another node, and for one on this node."""
+        targets = self.copies * sum(self._keys.get(port, 0) for port in part.numbers) if part.family == 4 else 0
+        remote = 1 + len(part.ports) // DNS_PORTS_PER_ENTRY + targets
+        return remote, remote + (targets if self._service.external_local or self._service.balanced else 0)
+
+    def total(self, backends: Backends) -> int:
+        entries = self.base
+        for part in backends.slices.values():
+            remote, local = self.of_endpoint(part)
+            entries += remote * len(part.endpoints) + (local - remote) * sum(each.local for each in part.endpoints)
+        return entries
+
+
+def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
+    """Leave out external addresses, ports and endpoints until the Service has at most so many entries."""
+    costs = _Costs(service)
+    if (needed := costs.total(backends)) <= entries_max:
+        return Fitted(service, backends, needed, needed)
+    room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
+    inner_keys = 1 + any(port.node_port for port in service.ports)
+    key_entries = 3 + 2 * costs.copies * min(count, ENDPOINTS_MIN)
+    # The first external address stays as long as any port does: it may be all that the clients use.
+    addresses = max(room // (key_entries * max(len(service.ports), 1)) - inner_keys, 1)
+    cut = service.with_external(
+        sorted(service.external_addresses, key=lambda a: a not in service.balancers)[:addresses]
+    )
+    port_entries = (inner_keys + len(cut.external_addresses)) * (3 + 2 * costs.copies * min(count, 1))
+    cut = replace(cut, ports=service.ports[: room // port_entries])
+    if not room:
+        cut = replace(cut.with_external(()), affinity_seconds=0)
+    costs = _Costs(cut)
+    kept = _fit_endpoints(cut, backends, costs, entries_max - costs.base)
+    parts = (
+        ("external addresses", len(cut.external_addresses) < len(service.external_addresses)),
+        ("ports", len(cut.ports) < len(service.ports)),
+        ("endpoints", _endpoint_count(kept) < count),
+    )
+    omitted = tuple(name for name, is_cut in parts if is_cut) or ("endpoints' ports",)
+    return Fitted(cut, kept, costs.total(kept), needed, omitted)
+
+
+def _endpoint_count(backends: Backends) -> int:
+    return sum(len(part.endpoints) for part in backends.slices.values())
+
+
+def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: int) -> Backends:
+    """Prefers ready endpoints, and among them those on this node."""
+    names = {port.name for port in service.ports}
+    parts = [part for _, part in sorted(backends.slices.items())]
+    parts = [replace(part, ports=tuple(port for port in part.ports if port[0] in names)) for part in parts]
+    entries = {part.name: costs.of_endpoint(part) for part in parts}
+    kept: dict[str, list[Endpoint]] = {}
+    for ready, local in ((True, True), (True, False), (False, True), (False, False)):
+        for part in parts:
+            if (count := room // entries[part.name][local]) > 0:
+                chosen = [each for each in part.endpoints if each.ready == ready and each.local == local][:count]
+                kept.setdefault(part.name, []).extend(chosen)
+                room -= len(chosen) * entries[part.name][local]
+    return Backends({p.name: replace(p, endpoints=tuple(kept[p.name])) for p in parts if kept.get(p.name)})
+
+
+class Shares:
+    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._held: dict[Key, int] = {}
+        self._used: dict[str, int] = {}
+        self._waiting: dict[str, dict[Key, int]] = {}
+        """With what was available to each when it last asked."""
+
+    def available(self, key: Key) -> int:
+        held = self._held.get(key, 0)
+        return max(self._size - self._used.get(key[0], 0), 0) + held
+
+    def hold(self, key: Key, amount: int, wants_more: bool = False) -> list[Key]:
+        """Returns the Service that should ask again now, if there is one."""
+        namespace, available = key[0], self.available(key)
+        amount = min(amount, available)
+        if used := self._used.pop(namespace, 0) - self._held.pop(key, 0) + amount:
+            self._used[namespace] = used
+        if amount:
+            self._held[key] = amount
+        waiting = self._waiting.pop(namespace, {})
+        if wants_more:
+            waiting[key] = available
+        else:
+            waiting.pop(key, None)
+        if not waiting:
+            return []
+        self._waiting[namespace] = waiting
+        first = next(iter(waiting))
+        return [first] if self.available(first) > waiting[first] else []

@@ -1,0 +1,82 @@
+"""Goal: a Service or a namespace beyond its limits costs only itself. Method: small limits and a clock that stands
+still; the elements are counted."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from knarr.network import service_state
+from knarr.network.elements import elements_of
+from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
+from knarr.network.service_limits import fit
+from knarr.network.service_state import State
+from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
+
+
+def put(state: State, namespace: str, number: int, ports: int = 1, **spec: Any) -> None:
+    spec = {"clusterIP": f"10.96.{ord(namespace)}.{number}", **spec}
+    spec["ports"] = [{"name": f"p{n}", "port": n + 1} for n in range(ports)]
+    state.put_service({"metadata": {"namespace": namespace, "name": str(number)}, "spec": spec}, pytest.fail)
+
+
+@given(st.integers(0, 20), st.integers(1, 20), st.integers(0, 30), st.integers(1, 2000), st.booleans(), st.booleans())
+def test_a_service_never_has_more_elements_than_its_limit(
+    addresses: int, ports: int, endpoints: int, limit: int, affinity: bool, balanced: bool
+) -> None:
+    external = tuple(f"192.0.2.{n}" for n in range(addresses))
+    own = tuple(ServicePort(f"p{n}", "udp", n + 1, (30000 + n) * balanced) for n in range(ports))
+    options: Any = {"affinity_seconds": int(affinity), "balanced": balanced, "guarded": external * balanced}
+    service = Service("d", "s", ("10.96.0.5",), external, own, **options)
+    behind = tuple(Endpoint(f"10.244.0.{n}", local=n % 2 == 0, ready=n % 3 != 1) for n in range(endpoints))
+    part = Slice("d", "a", "s", 4, tuple((each.name, "udp", each.port) for each in own), behind)
+    fitted = fit(service, Backends({"a": part}), limit)
+    maps = elements_of(fitted.service, fitted.backends, {}).maps
+    assert sum(map(len, maps.values())) <= fitted.entries <= limit
+    assert bool(fitted.omitted) == (fitted.needed > limit)
+    assert "services" in maps or not endpoints or limit < 200, "what fits goes on working"
+
+
+def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service_state, "NAMESPACE_ENTRIES_MAX", 100)
+    state = State("here")
+    for namespace, number, ports in (("a", 9, 90), ("a", 1, 40), ("a", 2, 40), ("b", 1, 90)):
+        put(state, namespace, number, ports)
+        state.settle(None)
+    assert state.problems.keys() == {("a", "1"), ("a", "2")}
+    assert "the Services of its namespace need more than 100 entries" in state.problems["a", "1"]
+    state.remove_service(("a", "9"))
+    state.settle(None)
+    assert not state.problems
+
+
+def test_a_namespace_has_a_share_of_the_health_check_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service_state, "NAMESPACE_HEALTH_PORTS_MAX", 1)
+    state = State("here")
+    for n, namespace in enumerate("aab"):
+        put(state, namespace, n, type="LoadBalancer", externalTrafficPolicy="Local", healthCheckNodePort=30000 + n)
+    state.settle(None)
+    assert state.checked.keys() == {("a", "0"), ("b", "2")} and state.problems.keys() == {("a", "1")}
+    state.remove_service(("a", "0"))
+    state.settle(None)
+    assert state.checked.keys() == {("a", "1"), ("b", "2")}
+
+
+def test_a_namespace_that_has_used_up_its_time_delays_only_its_own_services() -> None:
+    now = 0.0
+    state, pacer = State("here"), Pacer(lambda: now, lambda: 0.0)
+    pacer.charge("a", 2 * BURST_CPU_SECONDS)
+    for ports in (1, 2, 3):
+        put(state, "a", 1, ports)
+    put(state, "b", 1)
+    assert len(list(state.settle_round(None, pacer))) == 1 and state.dirty.keys() == {"a"}
+    now = pacer.delay("a")
+    assert len(list(state.settle_round(None, pacer))) == 1 and not state.dirty
+
+
+def test_the_numbering_forgets_ports_that_a_service_no_longer_has() -> None:
+    numbering = {"old/tcp/80 internal": [("10.244.0.2", 80)]}
+    elements_of(Service("d", "s", ("10.96.0.5",), ports=(ServicePort("new", "tcp", 80),)), Backends(), numbering)
+    assert not numbering
