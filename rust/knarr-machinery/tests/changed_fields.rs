@@ -48,7 +48,7 @@ fn every_change_of_a_large_object_is_delivered() {
 #[test]
 fn invalid_paths_are_rejected() {
     let world = World::new();
-    for fields in ["data..a", "data[0]", "a,", "a,b,c,d,e,f,g,h,i"] {
+    for fields in ["data..a", "data[0]", "a,", "a,b,c,d,e,f,g,h,i", &format!("{}a", "a.".repeat(64))] {
         let said = world.fails(&format!("GET configmaps?watch=1&changedFields={fields}"), "");
         assert!(said.contains("changedFields: "), "{said}");
     }

@@ -1,14 +1,17 @@
 //! Watches that care about a few fields only. Every agent watches all Nodes for their addresses, and would otherwise
 //! receive every status report of every other node.
 
+use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
 
+use hashbrown::HashMap;
 use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_store::Record;
 use knarr_value::{Str, Value, stored};
 
 const FIELDS_MAX: usize = 8;
+const PATH_BYTES_MAX: usize = 128;
 
 /// A modification is delivered only if it changes one of these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,22 +20,18 @@ pub struct ChangedFields(Arc<[Str]>);
 impl ChangedFields {
     /// text: dotted paths, separated by commas. Errors: the reason, for the client.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let paths: Arc<[Str]> = text.split(',').map(Str::from).collect();
+        let paths: Arc<[Str]> = text.split(',').take(FIELDS_MAX + 1).map(Str::from).collect();
         if paths.len() > FIELDS_MAX {
             return Err(format!("must have at most {FIELDS_MAX} fields"));
+        }
+        if paths.iter().any(|path| path.len() > PATH_BYTES_MAX) {
+            return Err(format!("a path must have at most {PATH_BYTES_MAX} bytes"));
         }
         let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric());
         match paths.iter().find(|path| !path.split('.').all(is_name)) {
             Some(path) => Err(format!("\"{path}\" is not a path such as status.addresses")),
             None => Ok(Self(paths)),
         }
-    }
-
-    pub(crate) fn differ(&self, [new, old]: &[Value; 2]) -> bool {
-        self.0.iter().any(|path| {
-            let names: Vec<&str> = path.split('.').collect();
-            new.path(&names) != old.path(&names)
-        })
     }
 }
 
@@ -42,8 +41,29 @@ impl fmt::Display for ChangedFields {
     }
 }
 
+/// The new and the old state of an object. Each of its fields is compared once, however many watches name it.
+pub(crate) struct Comparison {
+    states: [Value; 2],
+    differs: RefCell<HashMap<Str, bool>>,
+}
+
+impl Comparison {
+    pub fn of(new: &Record, old: &Record) -> Option<Self> {
+        Some(Self { states: [parsed(new)?, parsed(old)?], differs: RefCell::default() })
+    }
+
+    pub fn differs_in(&self, fields: &ChangedFields) -> bool {
+        fields.0.iter().any(|path| {
+            match self.states.each_ref().map(|state| path.split('.').try_fold(state, Value::get)) {
+                [Some(new), Some(old)] => *self.differs.borrow_mut().entry(path.clone()).or_insert_with(|| new != old),
+                [new, old] => new.is_some() != old.is_some(),
+            }
+        })
+    }
+}
+
 /// None for a large object, because writes wait while it is parsed. Its changes are all delivered.
-pub(crate) fn parsed(record: &Record) -> Option<Value> {
+fn parsed(record: &Record) -> Option<Value> {
     let is_small = record.value.len() <= INLINE_BYTES_MAX;
     is_small.then(|| stored::to_value(&record.value, record.mod_revision.0).ok()).flatten()
 }

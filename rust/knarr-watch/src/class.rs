@@ -15,9 +15,9 @@ use std::task::Waker;
 use hashbrown::HashMap;
 use knarr_store::Record;
 use knarr_value::stored::StoredRef;
-use knarr_value::{FieldSelector, LabelSelector, Str, Value};
+use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed::{self, ChangedFields};
+use crate::changed::{ChangedFields, Comparison};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
 use crate::matched::Matched;
@@ -66,12 +66,12 @@ impl Selection {
 pub(crate) struct States<'a> {
     entry: &'a Entry,
     labels: [OnceCell<Option<StoredLabels<'a>>>; 2],
-    values: OnceCell<Option<[Value; 2]>>,
+    comparison: OnceCell<Option<Comparison>>,
 }
 
 impl<'a> States<'a> {
     pub fn new(entry: &'a Entry) -> Self {
-        Self { entry, labels: Default::default(), values: OnceCell::new() }
+        Self { entry, labels: Default::default(), comparison: OnceCell::new() }
     }
 
     /// The effect of the change on a selection; `None` if it has none.
@@ -89,11 +89,8 @@ impl<'a> States<'a> {
     }
 
     fn changes(&self, fields: &ChangedFields) -> bool {
-        let parse = |state: &Option<Arc<Record>>| changed::parsed(state.as_deref()?);
-        let compare = || {
-            let values = self.values.get_or_init(|| Some([parse(&self.entry.record)?, parse(&self.entry.previous)?]));
-            values.as_ref().is_none_or(|values| fields.differ(values))
-        };
+        let parse = || Comparison::of(self.entry.record.as_deref()?, self.entry.previous.as_deref()?);
+        let compare = || self.comparison.get_or_init(parse).as_ref().is_none_or(|states| states.differs_in(fields));
         let (compared, differ) = &**self.entry.compared.get_or_init(|| Box::new((fields.clone(), compare())));
         if compared == fields { *differ } else { compare() }
     }
