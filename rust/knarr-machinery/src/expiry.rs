@@ -1,13 +1,14 @@
 //! Removes objects of some kinds when they have not changed for a while, such as Events after an hour. The
-//! oldest Events go earlier if all together approach their share of the store.
+//! oldest Events of the largest namespaces go earlier if all together approach their share of the store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::KeySpace;
 
+use crate::live_bytes::namespace_of;
 use crate::machinery::Machinery;
 use crate::quota::EVENTS;
 use crate::registry::KindEntry;
@@ -33,15 +34,16 @@ pub(crate) async fn sweep(machinery: &Arc<Machinery>) {
     }
     let reads = Reads { term: Some(standing.term), ..Reads::default() };
     for entry in mortal() {
-        let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { None };
-        if let Some(due) = due.get(&entry.compiled.lifetime_seconds).copied().max(surplus) {
-            remove(machinery, entry, due, &reads).await;
+        let surplus = if entry.prefix == EVENTS { machinery.surplus_events() } else { BTreeMap::new() };
+        let aged = due.get(&entry.compiled.lifetime_seconds).copied();
+        if aged.is_some() || !surplus.is_empty() {
+            remove(machinery, entry, |key| aged.max(surplus.get(namespace_of(key)).copied()), &reads).await;
         }
     }
 }
 
-/// Removes the objects of a kind whose last write was at revision `due` or before.
-async fn remove(machinery: &Arc<Machinery>, entry: &KindEntry, due: Revision, reads: &Reads) {
+/// Removes the objects of a kind whose last write was at revision `due(key)` or before.
+async fn remove(machinery: &Arc<Machinery>, entry: &KindEntry, due: impl Fn(&[u8]) -> Option<Revision>, reads: &Reads) {
     let (mut from, to) = entry.range("");
     loop {
         let Ok((page, _)) = machinery.store.range(KeySpace::Cluster, &from, &to, None, PAGE) else { return };
@@ -53,7 +55,7 @@ async fn remove(machinery: &Arc<Machinery>, entry: &KindEntry, due: Revision, re
         let deletions = page
             .records
             .into_iter()
-            .filter(|(_, record)| record.mod_revision <= due)
+            .filter(|(key, record)| Some(record.mod_revision) <= due(key))
             .map(|(key, record)| {
                 let (machinery, reads) = (Arc::clone(machinery), reads.clone());
                 let deletion: knarr_base::BoxFuture<()> = Box::pin(async move {

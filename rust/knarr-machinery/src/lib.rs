@@ -22,6 +22,7 @@ mod expiry;
 mod forms;
 pub mod hooks;
 mod lapsed;
+mod live_bytes;
 pub mod machinery;
 mod quota;
 pub mod registry;

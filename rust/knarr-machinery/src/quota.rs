@@ -1,12 +1,12 @@
 //! The store's quota, and the bytes that count against it. `reserve.rs` decides which writes fit.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use knarr_base::Revision;
 use knarr_base::limits::SPACE_BYTES_MAX;
-use knarr_store::{Change, KeySpace, Record, Sink, Store, live_bytes};
-use parking_lot::Mutex;
+use knarr_store::Store;
+
+use crate::live_bytes::LiveBytes;
 
 /// The keys of Events, in both of their groups.
 pub(crate) const EVENTS: &[u8] = b"core/events/";
@@ -36,7 +36,9 @@ pub(crate) struct Quota {
     pub floor: AtomicUsize,
     /// What the writes in progress may add: to objects, and to Events.
     pub pending: [AtomicUsize; 2],
-    pub events: Arc<EventBytes>,
+    pub events: Arc<LiveBytes>,
+    /// The other objects. Counting them by namespace begins only when the store is nearly full.
+    pub objects: OnceLock<Arc<LiveBytes>>,
 }
 
 /// The bytes that a write in progress may add. They count until this is dropped.
@@ -55,51 +57,6 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// The live bytes of Events: those at a revision, plus the changes after it.
-#[derive(Default)]
-pub(crate) struct EventBytes(Mutex<(Revision, isize)>);
-
-impl EventBytes {
-    fn of(store: &dyn Store) -> Arc<Self> {
-        let counter = Arc::new(Self::default());
-        store.subscribe(counter.clone());
-        loop {
-            let revision = {
-                let mut state = counter.0.lock();
-                *state = (store.revision(KeySpace::Cluster), 0);
-                state.0
-            };
-            let mut bytes = 0;
-            let walk = store.visit(KeySpace::Cluster, EVENTS, EVENTS_END, Some(revision), &mut |key, record| {
-                bytes += live_bytes(key, &record.value);
-                true
-            });
-            if !matches!(walk, Err(knarr_store::StoreError::Compacted { .. })) {
-                counter.0.lock().1 += bytes.cast_signed();
-                return counter;
-            }
-        }
-    }
-
-    pub fn get(&self) -> usize {
-        usize::try_from(self.0.lock().1).unwrap_or(0)
-    }
-}
-
-impl Sink for EventBytes {
-    fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
-        for change in changes.iter().filter(|change| space == KeySpace::Cluster && change.key.starts_with(EVENTS)) {
-            let size = |record: &Option<Arc<Record>>| {
-                record.as_ref().map_or(0, |record| live_bytes(&change.key, &record.value)).cast_signed()
-            };
-            let mut state = self.0.lock();
-            if revision > state.0 {
-                state.1 += size(&change.record) - size(&change.previous);
-            }
-        }
-    }
-}
-
 pub(crate) fn step(quota: usize) -> usize {
     (quota / 16).max(STEP_BYTES_MIN)
 }
@@ -107,7 +64,13 @@ pub(crate) fn step(quota: usize) -> usize {
 impl Quota {
     pub fn new(store: &dyn Store) -> Self {
         let (bytes, floor) = (AtomicUsize::new(SPACE_BYTES_MAX), AtomicUsize::new(SPACE_BYTES_MAX));
-        Self { bytes, floor, pending: Default::default(), events: EventBytes::of(store) }
+        Self {
+            bytes,
+            floor,
+            pending: Default::default(),
+            events: LiveBytes::of_events(store),
+            objects: OnceLock::new(),
+        }
     }
 
     /// Where the reserve begins now.

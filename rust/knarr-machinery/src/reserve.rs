@@ -11,16 +11,21 @@
 //! If the store is larger than all that, because the quota was lowered, the reserve begins at its size, and follows it
 //! down. Events have a quarter of the quota in addition. Nothing here is part of the log: each member checks the writes
 //! that it proposes.
+//!
+//! Before the store is full, a namespace may take only a multiple of what it leaves free. So one alone gets eight
+//! ninths of the quota, and the largest one is the first whose writes are refused.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use knarr_base::Revision;
 use knarr_base::limits::WATCH_RING_BYTES_MAX;
+use knarr_base::{Revision, User};
 use knarr_store::{Bounds, KeySpace, Op, Record, live_bytes};
 use knarr_value::{Value, stored};
 
+use crate::live_bytes::{LiveBytes, namespace_of};
 use crate::machinery::Machinery;
 use crate::quota::{EVENTS, EVENTS_END, Pending, QuotaUsage, step};
 use crate::status::Status;
@@ -41,6 +46,31 @@ const OF_COMPONENTS: [&[u8]; 4] = [
 /// A controller creates its ServiceAccount before its first write, which may be a deletion.
 const OF_CONTROLLERS: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
+/// How many times the free space one namespace may take. Updates and Events may go twice as far, a cleanup four times.
+const SHARE_FACTOR: usize = 8;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Writer {
+    Server,
+    Administrator,
+    /// A node, the scheduler or a controller. They also write what tenants have asked for.
+    #[default]
+    Component,
+    Tenant,
+}
+
+impl Writer {
+    pub fn of(user: &User) -> Self {
+        let is_in = |wanted: &str| user.groups.iter().any(|group| group == wanted);
+        match user.name.as_str() {
+            "system:apiserver" => Self::Server,
+            "system:kube-controller-manager" | "system:kube-scheduler" => Self::Component,
+            _ if is_in("system:nodes") || is_in("system:serviceaccounts:kube-system") => Self::Component,
+            _ if is_in("system:masters") => Self::Administrator,
+            _ => Self::Tenant,
+        }
+    }
+}
 
 /// How far a write that adds bytes may go into the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +93,7 @@ pub(crate) struct Put<'a> {
     pub old: Option<&'a Record>,
     /// The other operations of its transaction.
     pub others: &'a [Op],
-    /// The server itself writes.
-    pub by_server: bool,
+    pub writer: Writer,
 }
 
 impl Put<'_> {
@@ -81,7 +110,7 @@ impl Put<'_> {
 
     fn priority(&self) -> Priority {
         let is_under = |prefixes: &[&[u8]]| prefixes.iter().any(|prefix| self.key.starts_with(prefix));
-        if self.by_server || is_under(&OF_MASTERS) {
+        if self.writer == Writer::Server || is_under(&OF_MASTERS) {
             return Priority::Masters;
         }
         if self.growth() > RESERVED_WRITE_BYTES_MAX {
@@ -127,7 +156,7 @@ impl Machinery {
     }
 
     fn quota_usage_of(&self, live_bytes: usize) -> QuotaUsage {
-        let (quota, events) = (self.quota.bytes.load(Ordering::Relaxed), self.quota.events.get());
+        let (quota, events) = (self.quota.bytes.load(Ordering::Relaxed), self.quota.events.total());
         QuotaUsage { quota, used: live_bytes.saturating_sub(events), events, events_max: quota / 4 }
     }
 
@@ -157,6 +186,10 @@ impl Machinery {
         let (growth, is_event) = (put.growth(), put.key.starts_with(EVENTS));
         let (pending, others) = Pending::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
+        // Below this, no namespace can be beyond its share.
+        if growth > 0 && used < max && used + others + growth > max - max / SHARE_FACTOR {
+            self.check_share(put, used, others + growth, max)?;
+        }
         if growth == 0 || used + others < max || put.begins_deletion() {
             return Ok(pending);
         }
@@ -175,24 +208,72 @@ impl Machinery {
         if used + others + growth <= floor.saturating_add(steps * step) { Ok(pending) } else { Err(full(&usage)) }
     }
 
-    /// If Events are close to their limit: the revision up to which they are deleted, which leaves three quarters of it.
-    pub(crate) fn surplus_events(&self) -> Option<Revision> {
-        let usage = self.quota_usage();
-        if usage.events <= usage.events_max / 8 * 7 {
-            return None;
+    /// adding: the bytes of this put and of the others in progress. Errors: its namespace would leave too little free.
+    fn check_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
+        let (namespace, free) = (namespace_of(put.key), max.saturating_sub(used + adding));
+        if matches!(namespace, b"" | b"kube-system" | b"kube-node-lease") || put.begins_deletion() {
+            return Ok(());
         }
-        let mut sizes = Vec::new();
+        let name = String::from_utf8_lossy(namespace);
+        if put.key.starts_with(EVENTS) {
+            if self.quota.events.in_namespace(namespace) <= free.saturating_mul(2 * SHARE_FACTOR) {
+                return Ok(());
+            }
+            return Err(Status::too_many_requests(
+                format!("the Events of the namespace {name} have reached their limit"),
+                1,
+            ));
+        }
+        let factor = match (put.writer, put.priority()) {
+            (Writer::Server | Writer::Administrator, _) | (Writer::Component, Priority::Cleanup) => return Ok(()),
+            (_, Priority::Ordinary) => SHARE_FACTOR,
+            (_, Priority::Update) => 2 * SHARE_FACTOR,
+            _ => 4 * SHARE_FACTOR,
+        };
+        let taken = self.quota.objects.get_or_init(|| LiveBytes::of_objects(&*self.store)).in_namespace(namespace);
+        if taken <= free.saturating_mul(factor) {
+            return Ok(());
+        }
+        Err(Status::unavailable(format!(
+            "the store is full for the namespace {name}: its objects take {} MiB, and the last {} MiB are left for \
+             smaller ones; delete objects that are not needed, or raise store-quota on every master (see `knarr status`)",
+            taken.div_ceil(1 << 20),
+            (max - used).div_ceil(1 << 20)
+        )))
+    }
+
+    /// If Events are close to their limit: by namespace, the revision up to which they are deleted. That leaves three
+    /// quarters of the limit, and cuts the largest namespaces to the same size.
+    pub(crate) fn surplus_events(&self) -> BTreeMap<Bytes, Revision> {
+        let (usage, mut surplus, mut events) = (self.quota_usage(), BTreeMap::new(), Vec::new());
         let mut note = |key: &Bytes, record: &Arc<Record>| {
-            sizes.push((record.mod_revision, live_bytes(key, &record.value)));
+            events.push((key.slice_ref(namespace_of(key)), record.mod_revision, live_bytes(key, &record.value)));
             true
         };
-        self.store.visit(KeySpace::Cluster, EVENTS, EVENTS_END, None, &mut note).ok()?;
-        sizes.sort_unstable();
+        if usage.events <= usage.events_max / 8 * 7
+            || self.store.visit(KeySpace::Cluster, EVENTS, EVENTS_END, None, &mut note).is_err()
+        {
+            return surplus;
+        }
+        // The rank of an Event is its size together with the newer ones of its namespace.
+        let mut ranked = Vec::with_capacity(events.len());
+        for of_namespace in events.chunk_by_mut(|one, next| one.0 == next.0) {
+            of_namespace.sort_unstable_by_key(|(_, revision, _)| *revision);
+            let mut rank = 0;
+            for event in of_namespace.iter().rev() {
+                rank += event.2;
+                ranked.push((rank, event));
+            }
+        }
+        ranked.sort_unstable_by_key(|(rank, _)| *rank);
         let mut kept = 0;
-        sizes.into_iter().rev().find_map(|(revision, bytes)| {
+        for (_, (namespace, revision, bytes)) in ranked {
             kept += bytes;
-            (kept > usage.events_max / 4 * 3).then_some(revision)
-        })
+            if kept > usage.events_max / 4 * 3 {
+                surplus.entry(namespace.clone()).or_insert(*revision);
+            }
+        }
+        surplus
     }
 }
 

@@ -25,11 +25,11 @@ TEMPLATE = {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name":
 
 
 class Store:
-    """A server, and an administrator's requests to it."""
+    """A server, and a user's requests to it."""
 
-    def __init__(self, server: ApiServer) -> None:
+    def __init__(self, server: ApiServer, group: str = "system:masters") -> None:
         self.server = server
-        local = Local(server.machinery.handle, server.plurals, "admin", ["system:masters"])
+        local = Local(server.machinery.handle, server.plurals, "user", [group])
         self.request: Callable[..., Any] = local.request
 
     def set_quota(self, size: int) -> None:
@@ -111,6 +111,25 @@ def test_each_part_of_the_reserve_is_bounded_and_leaves_room_for_more_urgent_wri
     assert until_refused(lambda _: store.patch(MAPS, "held")).code == 404
 
 
+def test_a_namespace_leaves_room_for_smaller_ones(store: Store) -> None:
+    tenant, controller = Store(store.server, "tenants"), Store(store.server, "system:serviceaccounts:kube-system")
+    store.create(DEPLOYMENT, "web", spec={"replicas": 3, "selector": {"matchLabels": {"a": "b"}}, "template": TEMPLATE})
+    for number in range(100):
+        tenant.create((*LEASES, "default"), f"l-{number}")
+    assert "the store is full for the namespace default" in str(tenant.fill())
+    assert QUOTA * 8 // 9 - MIB < store.size() < QUOTA * 9 // 10
+    assert until_refused(lambda _: controller.create_large("for-the-tenant")).code == 503
+    padding = {"annotations": {"a": "x" * 30_000}}
+    tenant.patch(MAPS, "large-0", metadata=padding)
+    assert until_refused(lambda number: tenant.patch((*LEASES, "default"), f"l-{number}", metadata=padding)).code == 503
+
+    tenant.create(("", "v1", "configmaps", "kube-public"), "of-another", data={"a": "x" * 300_000})
+    controller.patch(DEPLOYMENT, "web", metadata=padding, spec={"replicas": 0})
+    for number in range(6):
+        tenant.request("delete", *MAPS, f"large-{number}")
+    tenant.create_large("again")
+
+
 def test_a_store_far_above_its_quota_has_a_reserve(store: Store) -> None:
     store.set_quota(3 * QUOTA)
     store.fill()
@@ -127,11 +146,15 @@ def test_a_flood_of_events_loses_its_oldest_and_blocks_nothing_else(store: Store
     def record(_: int = 0) -> None:
         store.create(events, f"e-{next(numbers)}", involvedObject={"namespace": "default"}, message="x" * 100_000)
 
+    quiet, note = (*events[:3], "kube-public"), {"involvedObject": {"namespace": "kube-public"}}
+    store.create(quiet, "before", **note)
     assert until_refused(record).code == 429
+    store.create(quiet, "during", **note)
     assert store.size("event_bytes") < QUOTA // 4 + MIB and store.size() == used
     store.fill()
     store.server.advance(0)
     assert store.size("event_bytes") <= QUOTA // 4 * 7 // 8
+    assert len(store.request("list", *quiet)["items"]) == 2
     record()
     assert "e-0" not in {each["metadata"]["name"] for each in store.request("list", *events)["items"]}
 

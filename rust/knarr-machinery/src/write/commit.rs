@@ -16,7 +16,7 @@ use crate::forms;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
-use crate::reserve::Put;
+use crate::reserve::{Put, Writer};
 use crate::status::{Resource, Status};
 use crate::write::body;
 use crate::write::meta;
@@ -24,9 +24,6 @@ use crate::write::meta;
 /// How often a write is retried because something it had read changed, before the client must retry (apiserver's patch:
 /// 5).
 pub(crate) const TRIES: usize = 5;
-
-/// The user of the server's own requests.
-const SERVER: &str = "system:apiserver";
 
 /// Everything that a decision is based on, in the form that the transaction compares.
 #[derive(Clone, Debug, Default)]
@@ -37,8 +34,8 @@ pub(crate) struct Reads {
     pub ranges: Vec<(Bytes, Bytes, Revision)>,
     /// The decision was made by the leader of this term, which must still lead.
     pub term: Option<Term>,
-    /// The server itself writes, so it may use all of the store's reserve.
-    pub by_server: bool,
+    /// Decides how much of the store's quota the write may use.
+    pub writer: Writer,
     /// What admission has read so far. Each pass gets the same data, and nothing is compared twice.
     pub found: Vec<(Read, Found)>,
 }
@@ -49,7 +46,7 @@ pub(crate) type Found = Vec<(Read, Option<Arc<Value>>)>;
 impl Reads {
     /// Nothing read yet, for a write that was requested.
     pub fn of(request: &Request) -> Self {
-        Self { term: request.options.term, by_server: request.user.name == SERVER, ..Self::default() }
+        Self { term: request.options.term, writer: Writer::of(&request.user), ..Self::default() }
     }
 }
 
@@ -96,7 +93,7 @@ impl Machinery {
                 if old.as_ref().is_some_and(|old| old.mod_revision > expected) && self.quota_usage().is_full() {
                     return Ok(Committed::Changed(old));
                 }
-                let put = Put { key, value, old: old.as_deref(), others: &extra.ops, by_server: reads.by_server };
+                let put = Put { key, value, old: old.as_deref(), others: &extra.ops, writer: reads.writer };
                 Some(self.reserve(&put).await?)
             }
             None => None,
