@@ -77,6 +77,8 @@ TOKENS = [
     ("claims", {}, {"alg": "none"}, None),
     ("claims", {}, {"alg": "HS256"}, None),
     ("claims", {}, {"crit": ["x"], "x": 1}, None),
+    ("claims", {}, {"b64": False}, None),
+    *(("claims", more, {}, None) for more in ({"exp": 1e30}, {"AUD": 1}, {"EXP": "soon"}, {"nonce": 1})),
     ("other", {}, {}, None),
     ("claims/", {}, {}, None),
     ("claims", {"aud": ["x", "knarr"]}, {}, PLAIN),

@@ -9,6 +9,10 @@ use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// How far the provider's clock may be ahead, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
+/// Go's times overflow a little above this, and count as past.
+const SECONDS_MAX: f64 = 9e18;
+/// Kubernetes reads these claims in any letter case, so another spelling could replace the one that is checked here.
+const CHECKED_CLAIMS: [&str; 6] = ["iss", "sub", "aud", "exp", "iat", "nbf"];
 
 /// A token that has the right form. Nothing in it is verified.
 pub struct Jwt<'a> {
@@ -47,8 +51,19 @@ impl<'a> Jwt<'a> {
         if self.header.get("crit").is_some() {
             return Err("unsupported critical header".to_owned());
         }
-        if self.claims.get("sub").is_some_and(|subject| !subject.is_null() && subject.as_str().is_none()) {
-            return Err("sub is not a string".to_owned());
+        if self.header.get("b64").and_then(Value::as_bool) == Some(false) {
+            return Err("unsupported unencoded payload".to_owned());
+        }
+        for (name, value) in self.claims.as_map().into_iter().flat_map(|claims| claims.iter()) {
+            let is = |claim: &&str| name.eq_ignore_ascii_case(claim);
+            if let Some(claim) =
+                CHECKED_CLAIMS.into_iter().find(is).filter(|claim| self.claims.get(claim) != Some(value))
+            {
+                return Err(format!("{name} contradicts {claim}"));
+            }
+            if ["sub", "nonce", "at_hash"].iter().any(is) && !value.is_null() && value.as_str().is_none() {
+                return Err(format!("{name} is not a string"));
+            }
         }
         let given = self.claims.get("aud").map_or(Some(Vec::new()), strings).ok_or("aud is not a list of strings")?;
         if !given.iter().any(|audience| audiences.contains(audience)) {
@@ -69,7 +84,8 @@ impl<'a> Jwt<'a> {
     fn time(&self, claim: &str) -> Result<Option<i64>, String> {
         let Some(value) = self.claims.get(claim).filter(|value| !value.is_null()) else { return Ok(None) };
         let number = value.as_f64().or_else(|| json::from_slice(value.as_str()?.as_bytes()).ok()?.as_f64());
-        number.map(|seconds| Some(seconds as i64)).ok_or_else(|| format!("{claim} is not a number"))
+        let seconds = number.ok_or_else(|| format!("{claim} is not a number"))?;
+        if seconds > SECONDS_MAX { Err(format!("{claim} is out of range")) } else { Ok(Some(seconds as i64)) }
     }
 
     pub fn is_signed_by(&self, key: &Key) -> bool {
