@@ -348,12 +348,18 @@ class Gateway:
         anonymous: Sequence[str] | None = None,
     ) -> Gateway: ...
     def add_route(
-        self, method: str, pattern: str, handler: Callable[[ColdRequest], tuple[Any, ...]], *, authorizes: bool = False
+        self,
+        method: str,
+        pattern: str,
+        handler: Callable[[ColdRequest], tuple[Any, ...]],
+        *,
+        authorizes: bool = False,
+        reads: Sequence[Sequence[str]] = ...,
     ) -> None:
         """Handle `method` at `pattern` (`/a/{name}/b`, with an optional `{rest...}` at the end) with `handler(request)
         -> (code, content_type, body[, headers])`, which runs on one of a few threads. If it raises an exception, that
         is logged and the response is 500. body: bytes or a ResponseStream. authorizes: the handler checks permissions,
-        and users need none for the path."""
+        and users need none for the path. reads: the fields of each `knarr.apiserver.http.Reads`."""
 
     def remove_route(self, method: str, pattern: str) -> None:
         """Remove the handler for `method` at `pattern`. Raises KeyError if there is none."""
@@ -568,7 +574,7 @@ class NodeCall:
     def end(self) -> None: ...
     @property
     def closed(self) -> bool:
-        """Whether the client has disconnected since `begin`."""
+        """Whether the client has disconnected: before the response, since `begin`, or since `proxy`."""
 
     def proxy(self, url: str) -> None:
         """Forward the client's upgrade (exec, attach, port-forward) to this CRI streaming URL."""

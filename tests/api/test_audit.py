@@ -97,6 +97,27 @@ def test_another_spelling_of_a_path_matches_the_same_rule(served, log):
     assert completed(log, '"auditID":"spelled"')["level"] == "Request"
 
 
+def test_a_log_search_is_audited_as_the_log_that_it_reads(tmp_path):
+    rules = [
+        {"level": "None", "namespaces": ["quiet"]},
+        {"level": "Metadata", "resources": [{"resources": ["pods/log"]}]},
+        {"level": "Request", "nonResourceURLs": ["/knarr/v1/logs"]},
+        {"level": "None"},
+    ]
+    log, root = tmp_path / "audit.log", User("root", groups=("system:masters",))
+    with serving(tmp_path / "data", AuditOptions(json.dumps({"rules": rules}), LogFile(log, 1 << 30))) as made:
+        for user, query in ((root, "namespace=quiet"), (root, "namespace=a&pod=p"), (User("u"), "system=true&node=n")):
+            made.server.gateway.call(user, "GET", f"/knarr/v1/logs?{query}")
+        for text, level, decision, reference in (
+            ("pod=p", "Metadata", "allow", {"resource": "pods", "namespace": "a", "name": "p"}),
+            ("node=n", "Request", "forbid", {"resource": "nodes", "name": "n"}),
+        ):
+            event = completed(log, text)
+            assert event["objectRef"] == reference | {"apiVersion": "v1", "subresource": "log"}
+            assert (event["level"], event["annotations"]["authorization.k8s.io/decision"]) == (level, decision)
+        assert "quiet" not in log.read_text()
+
+
 def test_a_request_whose_client_leaves_is_audited(served, log):
     arrived, release = threading.Event(), threading.Event()
 

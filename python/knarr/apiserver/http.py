@@ -1,13 +1,13 @@
 """The request and response types of cold routes.
 
-A route is a function `(server, request) -> Response` in a file of `routes/`. It runs on one of a few threads, after
-authentication, authorization and flow control, and raises StatusError to refuse a request.
+A route is a function `(server, request) -> Response` in a file of `routes/`. It runs after authentication,
+authorization and flow control, on one of its user's share of the threads, and raises StatusError to refuse a request.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 Object = dict[str, Any]
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 JSON = "application/json"
+_YAML = "application/yaml"
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +54,7 @@ class Request:
         try:
             if content_type == PROTOBUF:
                 value = codec.protobuf_decode(self.body)
-            elif content_type == "application/yaml":
+            elif content_type == _YAML:
                 value = codec.yaml_load_all(self.body)[0]
             elif content_type in (JSON, "*/*", ""):
                 value = codec.json_loads(self.body)
@@ -103,16 +104,30 @@ class StreamedResponse:
 
 
 @dataclass(frozen=True, slots=True)
+class Reads:
+    """A resource of the core group that a GET of another path reads. Authorization, flow control and audit treat the
+    request as a `get` of it. The other fields name query parameters; when: one that must be `true`."""
+
+    resource: str
+    subresource: str = ""
+    namespace_from: str = ""
+    name_from: str = ""
+    when: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Route:
     """A method and a path pattern with `{parameters}`, and the handler.
 
     authorizes: the handler checks permissions, so every authenticated user reaches it. Not for the path of a resource.
+    reads: the first that applies takes the place of the path.
     """
 
     method: str
     pattern: str
     handler: Callable[[ApiServer, Request], Response | StreamedResponse]
     authorizes: bool = False
+    reads: Sequence[Reads] = ()
 
 
 def wants_table(request: Request) -> bool:
@@ -121,12 +136,28 @@ def wants_table(request: Request) -> bool:
 
 def answer(request: Request, value: Object, code: int = 200, protobuf: bool = True) -> Response:
     """An object in the client's preferred encoding, out of those its type has. protobuf: whether it has that one."""
+    encoding = _encoding(request, protobuf)
+    if encoding == PROTOBUF:
+        return Response(code, codec.protobuf_encode(value), PROTOBUF)
+    if encoding == _YAML:
+        return Response(code, codec.yaml_dump(value).encode(), _YAML)
+    return Response(code, json.dumps(value, separators=(",", ":")).encode() + b"\n")
+
+
+def answer_list(request: Request, head: Object, key: str, items: Iterable[Object]) -> Response:
+    """Like `answer` without protobuf, for `head` with a list at `key`. It holds only one decoded item at a time."""
+    if _encoding(request, protobuf=False) == _YAML:
+        text = "".join(codec.yaml_dump([item]) for item in items) or "  []\n"
+        return Response(200, f"{codec.yaml_dump(head)}{key}:\n{text}".encode(), _YAML)
+    start = codec.json_dumps(head | {key: []}).removesuffix(b"]}")
+    return Response(200, b"%b%b]}\n" % (start, b",".join(map(codec.json_dumps, items))))
+
+
+def _encoding(request: Request, protobuf: bool) -> str:
     for accepted in request.headers.get("accept", JSON).split(","):
         kind = accepted.split(";")[0].strip()
-        if kind == PROTOBUF and protobuf:
-            return Response(code, codec.protobuf_encode(value), PROTOBUF)
-        if kind == "application/yaml":
-            return Response(code, codec.yaml_dump(value).encode(), "application/yaml")
+        if kind == _YAML or (kind == PROTOBUF and protobuf):
+            return kind
         if kind in (JSON, "*/*", "application/*", ""):
             break
-    return Response(code, json.dumps(value, separators=(",", ":")).encode() + b"\n")
+    return JSON

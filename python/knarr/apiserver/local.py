@@ -58,6 +58,15 @@ class Local:
             raise StatusError.from_status(value)
         return value
 
+    def read_text(self, plural: str, namespace: str, name: str, query: Mapping[str, str]) -> bytes:
+        """The JSON of an object of the core group or, without a name, of a list."""
+        code, _, text = self.handle(
+            self.user, "get" if name else "list", "", "v1", plural, namespace, name, "", dict(query)
+        )
+        if code >= 400:
+            raise StatusError.from_status(json.loads(text))
+        return text
+
     def of(self, wanted: Object) -> tuple[str, str, str, str]:
         """Group, version, plural and namespace of an object."""
         group, _, version = wanted["apiVersion"].rpartition("/")

@@ -6,7 +6,7 @@ import json
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -341,7 +341,8 @@ class ApiServer:
 
     def add_route(self, route: Route) -> None:
         """Add a cold route. It replaces one with the same method and pattern."""
-        self.gateway.add_route(route.method, route.pattern, self.handler_of(route), authorizes=route.authorizes)
+        handler, reads = self.handler_of(route), [astuple(each) for each in route.reads]
+        self.gateway.add_route(route.method, route.pattern, handler, authorizes=route.authorizes, reads=reads)
 
     def remove_route(self, route: Route) -> None:
         """Remove a cold route. Raises KeyError if it does not exist."""
@@ -363,6 +364,8 @@ class ApiServer:
                 query_pairs=asked.query,
             )
             try:
+                if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith("/knarr/"):
+                    raise StatusError.bad_request("dryRun is not supported")
                 answer = route.handler(self, request)
                 if isinstance(answer, StreamedResponse):
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}

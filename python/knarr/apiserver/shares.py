@@ -1,4 +1,4 @@
-"""One user's share of the threads for cold routes."""
+"""Whose share a request takes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def share_holder(user: str) -> str:
 
 
 class ThreadShares:
-    """For handlers that a user can keep busy for long. Nobody waits here, because that would take a thread too."""
+    """For the routes of programs that were written before the gateway gave each user a share of the threads."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

@@ -252,13 +252,12 @@ def is_hollow(node: Object) -> bool:
     return not version or version.startswith("hollow:")  # those of load tests name no runtime
 
 
-def hollow(pod: Object) -> Use:
+def hollow(annotations: Mapping[str, str]) -> Use:
     """The usage of each container of a pod on a hollow node."""
-    told = pod["metadata"].get("annotations") or {}
 
     def amount(name: str) -> Quantity:
         try:
-            return Quantity(told.get(name, _HOLLOW[name]))
+            return Quantity(annotations.get(name, _HOLLOW[name]))
         except QuantityError:
             return Quantity(_HOLLOW[name])
 

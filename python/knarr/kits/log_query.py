@@ -26,6 +26,7 @@ _TEXTS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
+_COMMON = ("timeout", "pretty")  # clients add them to any request, and the gateway applies the timeout
 _PATTERN_CHARACTERS_MAX = 4096
 _FOLDED_CLASSES_MAX = 16  # to ignore case in a large class of characters, the compiler visits each of them
 _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
@@ -84,7 +85,7 @@ class LogQuery:
                 if value not in ("true", "false"):
                     raise ValueError(f"{name} must be true or false, not {value!r}")
                 found[name] = value == "true"
-            else:
+            elif name not in _COMMON:
                 raise ValueError(f"unknown parameter {name!r}")
         query = LogQuery(**found, where=tuple(where))
         if check:

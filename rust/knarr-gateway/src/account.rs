@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_machinery::Status;
 
+use crate::clients::Counts;
 use crate::flow::FlowLimits;
 use crate::shares::{Pool, Units};
 
@@ -26,6 +27,8 @@ const SLOW_STEP: Duration = Duration::from_millis(10);
 const SLOW_SECONDS: u64 = 30;
 
 pub struct Account {
+    /// The sums of its clients.
+    pub open: Counts,
     requests: Arc<Pool>,
     queued: AtomicUsize,
     body_bytes: Arc<Pool>,
@@ -49,6 +52,7 @@ impl Drop for Queued<'_> {
 impl Account {
     pub fn new(limits: &FlowLimits) -> Self {
         Self {
+            open: Counts::default(),
             requests: Pool::new(limits.requests),
             queued: AtomicUsize::new(0),
             body_bytes: Pool::new(limits.body_bytes),

@@ -2,20 +2,24 @@
 //!
 //! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
 //! limits, although they are one user. What they can take from other users is limited per user ([`Account`]).
+//! Whoever creates pods or ServiceAccounts can have any number of clients, so their sum has a limit, too. It grows with
+//! the number of Nodes, which no tenant decides.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use knarr_authz::{Attributes, Authorizer, Decision, MASTERS, Target};
 use knarr_base::User;
 use knarr_machinery::Status;
+use knarr_store::{KeySpace, Store};
 use parking_lot::Mutex;
 
 use crate::account::Account;
+use crate::connections;
 use crate::flow::FlowLimits;
 use crate::query::Query;
 use crate::shares::{make_room, share_holder};
@@ -23,11 +27,34 @@ use crate::shares::{make_room, share_holder};
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch counts once more for this many bytes of its selectors, which stay in memory.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
+/// All clients of a user may together have as much as this many, and the following for each Node.
+const CLIENTS_PER_USER: usize = 2;
+const CONNECTIONS_PER_NODE: usize = 32;
+/// Enough to follow the logs of all containers.
+const STREAMS_PER_NODE: usize = 200;
+/// A stream to a node or pod has larger buffers than a watch. A user gets this part of a client's streams for them.
+const PROXIED_DIVISOR: usize = 10;
+const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
+
+/// What a client or a user has open.
+#[derive(Default)]
+pub struct Counts {
+    connections: AtomicUsize,
+    streams: AtomicUsize,
+    /// Those that are both.
+    proxied: AtomicUsize,
+}
+
+impl Counts {
+    fn with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
+        let (connections, streams) = (connections as usize, streams as usize);
+        [(&self.connections, connections), (&self.streams, streams), (&self.proxied, connections.min(streams))]
+    }
+}
 
 pub struct Client {
     pub account: Arc<Account>,
-    connections: AtomicUsize,
-    streams: AtomicUsize,
+    open: Counts,
     /// When the requests so far would have ended at the allowed rate, in nanoseconds since the server's start.
     due: AtomicU64,
 }
@@ -41,8 +68,11 @@ pub struct Usage {
 
 impl Drop for Usage {
     fn drop(&mut self) {
-        self.client.connections.fetch_sub(self.connections as usize, Ordering::Relaxed);
-        self.client.streams.fetch_sub(self.streams as usize, Ordering::Relaxed);
+        for counts in [&self.client.open, &self.client.account.open] {
+            for (count, held) in counts.with(self.connections, self.streams) {
+                count.fetch_sub(held, Ordering::Relaxed);
+            }
+        }
     }
 }
 
@@ -59,6 +89,9 @@ pub struct Clients {
     started: Instant,
     hasher: RandomState,
     known: Mutex<Known>,
+    store: Arc<dyn Store>,
+    /// The number of Nodes, and when they were counted.
+    nodes: Mutex<Option<(usize, Instant)>>,
 }
 
 /// The number of files that this process may open now.
@@ -81,21 +114,30 @@ pub fn host(address: IpAddr) -> IpAddr {
 }
 
 /// Administrators and the cluster's own components, whose load grows with the cluster.
-fn is_control_plane(user: &User) -> bool {
+pub fn is_control_plane(user: &User) -> bool {
     user.groups.iter().any(|group| group == MASTERS || group == "system:serviceaccounts:kube-system")
         || matches!(user.name.as_str(), "system:kube-controller-manager" | "system:kube-scheduler")
 }
 
-/// Every change is compared with the selectors of a watch, so each further term or value counts like another watch.
+/// Every change is compared with the selectors of a watch, so each further term, value or field counts like
+/// another watch.
 pub fn watch_weight(query: &Query<'_>) -> u32 {
-    let selectors = ["labelSelector", "fieldSelector"].map(|name| query.get(name).unwrap_or_default());
+    let selectors = ["labelSelector", "fieldSelector", "changedFields"].map(|name| query.get(name).unwrap_or_default());
     let weight = |text: &str| text.matches(',').count() + text.len() / SELECTOR_BYTES_PER_WATCH;
     u32::try_from(1 + selectors.map(weight).iter().sum::<usize>()).unwrap_or(u32::MAX)
 }
 
 impl Clients {
-    pub fn new(limits: FlowLimits, authorizer: Arc<Authorizer>) -> Self {
-        Self { limits, authorizer, started: Instant::now(), hasher: RandomState::new(), known: Mutex::default() }
+    pub fn new(limits: FlowLimits, authorizer: Arc<Authorizer>, store: Arc<dyn Store>) -> Self {
+        Self {
+            limits,
+            authorizer,
+            started: Instant::now(),
+            hasher: RandomState::new(),
+            known: Mutex::default(),
+            store,
+            nodes: Mutex::default(),
+        }
     }
 
     /// None: the user has no limits.
@@ -122,7 +164,7 @@ impl Clients {
             known.accounts.insert(holder.to_owned(), Arc::downgrade(&account));
             account
         });
-        let client = Arc::new(Client { account, connections: 0.into(), streams: 0.into(), due: 0.into() });
+        let client = Arc::new(Client { account, open: Counts::default(), due: 0.into() });
         known.clients.insert(key, client.clone());
         Some(client)
     }
@@ -134,26 +176,50 @@ impl Clients {
         let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * u64::from(burst));
         match client.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next) {
             Ok(_) => Ok(()),
-            Err(_) => self.exceeded(user, format_args!("{rate} requests per second")),
+            Err(_) => self.exceeded(user, format_args!("{rate} requests per second for one client")),
         }
     }
 
     /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
-    /// Errors: 429 if the client has too many.
+    /// Errors: 429 if the client or its user has too many.
     pub fn open(&self, client: &Arc<Client>, user: &User, connections: u32, streams: u32) -> Result<Usage, Status> {
-        let add = |count: &AtomicUsize, more: u32| count.fetch_add(more as usize, Ordering::Relaxed) + more as usize;
-        let open = (add(&client.connections, connections), add(&client.streams, streams));
+        // Zero for what this call does not add to, so that its limit is not checked.
+        let add = |(count, more): (&AtomicUsize, usize)| {
+            if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
+        };
+        let [of_client, of_user] =
+            [&client.open, &client.account.open].map(|open| open.with(connections, streams).map(add));
         let usage = Usage { client: client.clone(), connections, streams };
-        if connections > 0 {
-            let max = self.limits.connections.min(files_max() / 8);
-            if open.0 > max {
-                self.exceeded(user, format_args!("{max} connections"))?;
+        let connections_max = if connections > 0 { self.limits.connections.min(files_max() / 8) } else { 0 };
+        let names = ["connections", "watches and streams", "streams to nodes and pods"];
+        for ((open, max), name) in of_client.into_iter().zip([connections_max, self.limits.streams]).zip(names) {
+            if open > max {
+                self.exceeded(user, format_args!("{max} {name} for one client"))?;
             }
         }
-        if streams > 0 && open.1 > self.limits.streams {
-            self.exceeded(user, format_args!("{} watches and streams", self.limits.streams))?;
+        let base = [
+            CLIENTS_PER_USER * connections_max,
+            CLIENTS_PER_USER * self.limits.streams,
+            self.limits.streams.div_ceil(PROXIED_DIVISOR),
+        ];
+        if of_user.into_iter().zip(base).any(|(open, max)| open > max) {
+            for ((open, max), name) in of_user.into_iter().zip(self.with_nodes(base)).zip(names) {
+                if open > max {
+                    self.exceeded(user, format_args!("{max} {name} for one user"))?;
+                }
+            }
         }
         Ok(usage)
+    }
+
+    /// Adds the Nodes' part to the limits of a user.
+    fn with_nodes(&self, [connections, streams, proxied]: [usize; 3]) -> [usize; 3] {
+        let count = || self.store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None).unwrap_or(0) as usize;
+        let mut counted = self.nodes.lock();
+        counted.take_if(|(_, at)| at.elapsed() > NODES_COUNTED_EVERY);
+        let (nodes, _) = *counted.get_or_insert_with(|| (count(), Instant::now()));
+        let connections = (connections + nodes * CONNECTIONS_PER_NODE).min(connections::capacity() / 2);
+        [connections, streams + nodes * STREAMS_PER_NODE, proxied + nodes * STREAMS_PER_NODE]
     }
 
     /// Users who may do everything are administrators, too. This is checked only at a limit, because it takes time.
@@ -161,9 +227,7 @@ impl Clients {
         let target =
             Target::Resource { group: "*", resource: "*", subresource: "", namespace: "", name: "", node_name: None };
         match self.authorizer.authorize(user, &Attributes { verb: "*", target }) {
-            Decision::Denied(_) => {
-                Err(Status::too_many_requests(format!("the limit of {limit} for one client is reached"), 1))
-            }
+            Decision::Denied(_) => Err(Status::too_many_requests(format!("the limit of {limit} is reached"), 1)),
             _ => Ok(()),
         }
     }

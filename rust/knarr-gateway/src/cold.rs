@@ -11,8 +11,11 @@ use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
 use crate::body::ReplyBody;
+use crate::clients::is_control_plane;
 use crate::reply::{JSON, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
+pub use crate::shares::Reservation;
+use crate::shares::Shares;
 use crate::stream::StreamReader;
 
 /// A request in the form that a cold route receives.
@@ -77,6 +80,46 @@ pub trait ColdHandler: Send + Sync {
     /// authenticated user reaches it. This has no effect on the path of a resource.
     fn authorizes(&self) -> bool {
         false
+    }
+
+    /// What a GET of this path reads. The first that applies counts.
+    fn reads(&self) -> &[Reads] {
+        &[]
+    }
+}
+
+/// A resource of the core group, and the parameters that name its object. An empty text stands for no parameter.
+#[derive(Clone, Debug)]
+pub struct Reads {
+    pub resource: String,
+    pub subresource: String,
+    pub namespace_from: String,
+    pub name_from: String,
+    /// It applies only if this parameter is `true`.
+    pub when: String,
+}
+
+/// The threads for handlers that block. Tenants cannot take those of the cluster's own users.
+pub struct ThreadShares {
+    cluster: Shares,
+    tenants: Shares,
+}
+
+impl Default for ThreadShares {
+    fn default() -> Self {
+        Self { cluster: Shares::new(Self::THREADS / 2, 16), tenants: Shares::new(Self::THREADS / 2, 4) }
+    }
+}
+
+impl ThreadShares {
+    pub const THREADS: u32 = 64;
+
+    /// Waits until the user may have another thread.
+    pub async fn reserve(&self, user: &User) -> Reservation {
+        let is_host = |group: &String| group == "system:nodes" || group == "system:bootstrappers";
+        let shares =
+            if is_control_plane(user) || user.groups.iter().any(is_host) { &self.cluster } else { &self.tenants };
+        shares.reserve(&user.name, 1).await
     }
 }
 
@@ -153,6 +196,23 @@ impl ColdRoutes {
             }
         }
         Err(other_method)
+    }
+
+    /// The resource that a request for a non-resource path reads, if its route declares one.
+    pub(crate) fn alias(&self, method: &str, info: &RequestInfo<'_>) -> Option<Box<ResourcePath<'static>>> {
+        let (handler, _) = self.find(method, info).ok().filter(|_| matches!(method, "GET" | "HEAD"))?;
+        let value = |wanted: &str| {
+            info.query.pairs().find(|(name, _)| !wanted.is_empty() && *name == wanted).map_or("", |(_, value)| value)
+        };
+        let reads = handler.reads().iter().find(|reads| reads.when.is_empty() || value(&reads.when) == "true")?;
+        Some(Box::new(ResourcePath {
+            version: "v1".into(),
+            resource: reads.resource.clone().into(),
+            subresource: reads.subresource.clone().into(),
+            namespace: value(&reads.namespace_from).to_owned().into(),
+            name: value(&reads.name_from).to_owned().into(),
+            ..ResourcePath::default()
+        }))
     }
 
     /// Whether the request goes to a handler that authorizes it.

@@ -14,6 +14,8 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 use crate::clients::{Usage, files_max, host};
+use crate::listen::Peer;
+use crate::reply::Reply;
 use crate::severable::Tether;
 
 /// A cluster of 130,000 nodes with three masters, twice over.
@@ -43,6 +45,17 @@ pub struct StreamGuard {
     pub usage: Option<Usage>,
     pub busy: Option<Busy>,
     pub trail: Option<Arc<crate::audit::Trail>>,
+}
+
+/// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
+pub fn hold(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
+    match (usage, peer) {
+        (None, _) => {}
+        (Some(usage), Some(peer)) if reply.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
+            peer.connection.upgraded_usage.lock().push(usage);
+        }
+        (usage, _) => reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() }),
+    }
 }
 
 /// The order in which connections are closed.
@@ -150,6 +163,7 @@ impl Connections {
             requests: AtomicU32::new(0),
             task: OnceLock::new(),
             owner: OnceLock::new(),
+            upgraded_usage: Mutex::default(),
             tether: Arc::default(),
         });
         let of_host = state.anonymous.entry(host).or_default();
@@ -170,6 +184,7 @@ pub struct Connection {
     task: OnceLock<AbortHandle>,
     /// Set by the first authenticated request. It counts the connection for a client that has limits.
     owner: OnceLock<Option<Usage>>,
+    upgraded_usage: Mutex<Vec<Usage>>,
     pub(crate) tether: Arc<Tether>,
 }
 

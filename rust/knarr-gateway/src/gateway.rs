@@ -168,7 +168,7 @@ impl Gateway {
         tokens.revocations.follow(&**machinery.store()).map_err(SetupError::Store)?;
         Ok(Arc::new(Self {
             login,
-            clients: Clients::new(config.flow, authorizer.clone()),
+            clients: Clients::new(config.flow, authorizer.clone(), machinery.store().clone()),
             definitions,
             aggregator,
             machinery,

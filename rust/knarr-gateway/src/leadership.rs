@@ -17,6 +17,7 @@ use knarr_authz::{Attributes, Target};
 use knarr_base::{Revision, Term, User};
 use knarr_machinery::Status;
 
+use crate::duration;
 use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::reply::{JSON, Reply, reply};
@@ -56,7 +57,12 @@ impl Gateway {
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };
-        let wait = self.leads(known, WAIT);
+        let wait = match duration::timeout(query) {
+            Ok(asked) => {
+                self.leads(known, asked.filter(|asked| !asked.is_zero()).map_or(WAIT, |asked| asked.min(WAIT)))
+            }
+            Err(status) => return replies::status(&status),
+        };
         let term = if user.name == CONTROLLERS { self.polls.count(wait).await } else { wait.await };
         let mut revision = Revision(0);
         if term != known && term != Term(0) {

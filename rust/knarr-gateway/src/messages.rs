@@ -87,7 +87,7 @@ fn switched(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str
     };
     let body = reply.into_body();
     crate::audit::spawn_stream(async move {
-        if let Ok(socket) = upgrade::websocket(client).await {
+        if let Ok(socket) = upgrade::one_way_websocket(client).await {
             carry(socket, body, shape).await;
         }
     });

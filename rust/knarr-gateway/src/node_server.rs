@@ -24,11 +24,14 @@ use x509_parser::time::ASN1Time;
 
 use crate::authn::revocation::Revocations;
 use crate::body::{BodyError, ReplyBody};
+use crate::clients::host;
 use crate::cold::{ColdReply, ColdRequest};
 use crate::listen::{self, Peer, PeerCertificate};
 use crate::log;
 use crate::query::{self, Query};
 use crate::reply::{self, Reply, reply, text};
+use crate::shares::Shares;
+use crate::stream::StreamReader;
 use crate::tls::ServerTls;
 use crate::upgrade::{self, splice};
 
@@ -41,6 +44,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a CRI streaming server, which is on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Requests that the handler has not answered yet, except those of masters and nodes: of all clients, and of one.
+/// Anybody can send a token, and checking it takes a request of the node to the API.
+const CALLS_MAX: u32 = 64;
+const CLIENT_CALLS_MAX: u32 = 4;
 
 /// Handles a node's paths. An `Err` is a bug in the handler, and only that request fails.
 pub trait NodeHandler: Send + Sync {
@@ -50,8 +57,9 @@ pub trait NodeHandler: Send + Sync {
 /// A handler's answer.
 pub enum NodeReply {
     Response(ColdReply),
-    /// The request is an upgrade (exec, attach, portforward): forward it to this CRI streaming URL.
-    Upgrade(String),
+    /// The request is an upgrade (exec, attach, portforward): forward it to this CRI streaming URL. The stream carries
+    /// nothing; it is closed when the session ends.
+    Upgrade(String, StreamReader),
 }
 
 /// A node's server.
@@ -70,15 +78,16 @@ impl NodeServer {
     ) -> std::io::Result<()> {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let revocations = self.revocations.clone();
+        let calls = Arc::new(Shares::new(CALLS_MAX, CLIENT_CALLS_MAX));
         let handler: listen::Handler = Arc::new(move |peer, request| {
-            let server = self.clone();
-            Box::pin(async move { server.answer(peer, request).await })
+            let (server, calls) = (self.clone(), calls.clone());
+            Box::pin(async move { server.answer(&calls, peer, request).await })
         });
         listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
         Ok(())
     }
 
-    async fn answer(&self, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
+    async fn answer(&self, calls: &Shares, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let user = match (peer.certificate.user(ASN1Time::now().timestamp()), &peer.certificate) {
             (Some(user), _) => user.clone(),
             (None, PeerCertificate::None) if request.headers().contains_key(AUTHORIZATION) => Arc::new(User {
@@ -112,15 +121,19 @@ impl NodeServer {
                 .collect(),
             body,
         };
+        let is_host = call.user.groups.iter().any(|group| group == knarr_authz::MASTERS || group == "system:nodes");
+        let holder = if certified { call.user.name.clone() } else { host(peer.address.ip()).to_string() };
+        let turn = if is_host { None } else { Some(calls.reserve(&holder, 1).await) };
         let response = self.handler.call(call).await;
+        drop(turn);
         if response.as_ref().is_ok_and(|reply| !matches!(reply, NodeReply::Response(response) if response.code >= 400))
         {
             peer.connection.authenticate(None);
         }
         match response {
             Ok(NodeReply::Response(response)) => response.into_reply(),
-            Ok(NodeReply::Upgrade(url)) => match client {
-                Some(client) => pass_to(&url, &parts, client).await.unwrap_or_else(|why| text(500, why)),
+            Ok(NodeReply::Upgrade(url, session)) => match client {
+                Some(client) => pass_to(&url, &parts, client, session).await.unwrap_or_else(|why| text(500, why)),
                 None => text(400, "Upgrade request required"),
             },
             Err(error) => {
@@ -133,7 +146,12 @@ impl NodeServer {
 
 /// Forwards the client's upgrade to a CRI streaming URL and connects the two streams. A response other than 101 is
 /// returned to the client.
-async fn pass_to(url: &str, parts: &http::request::Parts, client: OnUpgrade) -> Result<Reply, String> {
+async fn pass_to(
+    url: &str,
+    parts: &http::request::Parts,
+    client: OnUpgrade,
+    session: StreamReader,
+) -> Result<Reply, String> {
     let uri: Uri = url.parse().map_err(|error| format!("streaming URL {url}: {error}"))?;
     let authority = uri.authority().ok_or_else(|| format!("streaming URL {url} names no host"))?;
     let address = (authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80));
@@ -166,7 +184,10 @@ async fn pass_to(url: &str, parts: &http::request::Parts, client: OnUpgrade) -> 
     let (code, headers) = (response.status(), response.headers().clone());
     let mut answer = if code == http::StatusCode::SWITCHING_PROTOCOLS {
         let backend = hyper::upgrade::on(response).await.map_err(|error| failed(&error))?;
-        tokio::spawn(splice(client, backend));
+        tokio::spawn(async move {
+            splice(client, backend).await;
+            drop(session);
+        });
         upgrade::switching(upgrade::wanted(&headers).unwrap_or("SPDY/3.1"))
     } else {
         let body = response.into_body().map_err(|error| -> BodyError { error.into() });

@@ -24,6 +24,8 @@ pub struct RequestInfo<'a> {
     /// None for a non-resource path.
     pub resource: Option<ResourcePath<'a>>,
     pub query: Query<'a>,
+    /// The resource that a non-resource path reads. Authorization, flow control and audit see it in place of the path.
+    pub alias: Option<Box<ResourcePath<'static>>>,
     /// The field selector of a request for a collection. An invalid one is empty here; the handler rejects it.
     fields: FieldSelector,
 }
@@ -103,12 +105,17 @@ impl<'a> RequestInfo<'a> {
         };
         let selects = !found.watch_prefix && matches!(verb, "list" | "watch" | "deletecollection");
         let fields = query.get("fieldSelector").filter(|_| selects).and_then(|text| FieldSelector::parse(text).ok());
-        Self { verb, path, resource: Some(found), query, fields: fields.unwrap_or_default() }
+        Self { verb, path, resource: Some(found), query, alias: None, fields: fields.unwrap_or_default() }
+    }
+
+    /// The resource in the path, or the one that the path stands for.
+    pub fn accessed(&self) -> Option<&ResourcePath<'a>> {
+        self.resource.as_ref().or(self.alias.as_deref())
     }
 
     /// The request as authorization and flow control see it.
     pub fn attributes(&self) -> Attributes<'_> {
-        let target = match &self.resource {
+        let target = match self.accessed() {
             None => Target::Path(self.path),
             Some(found) => Target::Resource {
                 group: &found.group,
@@ -119,7 +126,7 @@ impl<'a> RequestInfo<'a> {
                 node_name: self.selected_node(),
             },
         };
-        Attributes { verb: self.verb, target }
+        Attributes { verb: if self.alias.is_some() { "get" } else { self.verb }, target }
     }
 
     /// The decoded segments of the path, for matching a route. A resource's are made from the fields that were

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, HeaderValue, USER_AGENT};
 use http::request::Parts;
-use http::{Method, Request};
+use http::{Method, Request, Uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use knarr_base::User;
@@ -27,9 +27,9 @@ use crate::aggregator::proxy::Proxied;
 use crate::audit::{self, Arrival, Trail, Verdict};
 use crate::authn::impersonate::impersonate;
 use crate::body::{ReplyBody, WatchBody};
-use crate::clients::{self, Client, Usage};
+use crate::clients::{self, Client};
 use crate::cold::ColdRequest;
-use crate::connections::StreamGuard;
+use crate::connections;
 use crate::duration;
 use crate::gateway::Gateway;
 use crate::health;
@@ -84,7 +84,7 @@ impl Gateway {
         let body = Upload::network(body, parts.version);
         let upgrade = parts.extensions.remove::<hyper::upgrade::OnUpgrade>();
         let uri = parts.uri.clone();
-        let info = RequestInfo::parse(&parts.method, uri.path(), uri.query().unwrap_or_default());
+        let info = self.request_info(&parts.method, &uri);
         let audit_id = match parts.headers.get(&AUDIT_ID) {
             Some(given) if given.len() <= 64 => given.clone(),
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
@@ -116,6 +116,14 @@ impl Gateway {
         let took = started.elapsed();
         self.count(&parts.method, &info, &answer, took);
         answer
+    }
+
+    fn request_info<'a>(&self, method: &Method, uri: &'a Uri) -> RequestInfo<'a> {
+        let mut info = RequestInfo::parse(method, uri.path(), uri.query().unwrap_or_default());
+        if info.resource.is_none() {
+            info.alias = self.cold.alias(method.as_str(), &info);
+        }
+        info
     }
 
     fn count(&self, method: &Method, info: &RequestInfo<'_>, response: &Reply, took: Duration) {
@@ -240,7 +248,7 @@ impl Gateway {
         let (mut parts, ()) = request.into_parts();
         parts.headers = headers;
         let uri = parts.uri.clone();
-        let info = RequestInfo::parse(&parts.method, uri.path(), uri.query().unwrap_or_default());
+        let info = self.request_info(&parts.method, &uri);
         if info.verb == "watch" {
             return Err(bad(&"a watch does not end"));
         }
@@ -310,11 +318,9 @@ impl Gateway {
             None => {}
         }
         let place = self.flow.ask(&call.user, &call.info.attributes(), call.mutates(), long_running).place().await?;
-        let mut answer = self.route(call, body, upgrade, &mut usage).await;
+        let mut answer = self.route(call, body, upgrade).await;
         place.name(answer.headers_mut());
-        if usage.is_some() {
-            answer.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() });
-        }
+        connections::hold(usage, &mut answer, call.peer);
         Ok(answer)
     }
 
@@ -340,7 +346,6 @@ impl Gateway {
         call: &Call<'_>,
         body: Upload,
         upgrade: Option<hyper::upgrade::OnUpgrade>,
-        usage: &mut Option<Usage>,
     ) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
             // A client that has just created a CRD looks for its kind in discovery.
@@ -359,9 +364,9 @@ impl Gateway {
             (registry, backend) = (self.machinery.registry(), self.aggregator.backend(call.info));
         }
         if let Some(backend) = backend {
-            let (source, client) = (call.peer.map(|peer| peer.address.ip()), call.client.as_ref());
+            let (peer, client) = (call.peer, call.client.as_ref());
             let proxied =
-                Proxied { parts: call.parts, info: call.info, path: call.info.path, user: &call.user, source, client };
+                Proxied { parts: call.parts, info: call.info, path: call.info.path, user: &call.user, peer, client };
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
         }
@@ -371,15 +376,16 @@ impl Gateway {
             audit::with(|trail| trail.uses(&kind.compiled));
             match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                 Route::Object => {
-                    let mut reply = self.object(call, kind.clone(), found, body).await;
+                    let reply = self.object(call, kind.clone(), found, body).await;
                     if call.info.verb != "watch" {
                         return reply;
                     }
-                    // Before the body moves into a WebSocket.
-                    reply.body_mut().keep(StreamGuard { usage: usage.take(), ..StreamGuard::default() });
                     return messages::watch(&call.parts.headers, upgrade, reply);
                 }
                 Route::Node => {
+                    if let Err(denied) = Box::pin(self.authorize_session(&call.user, call.info)).await {
+                        return reply::status(&denied);
+                    }
                     let target = proxy::Target {
                         info: found,
                         path: call.info.path,

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use crate::body::{BodyError, ReplyBody};
 
 /// Maximum number of pieces that wait for the client before the writer blocks.
-const STREAM_PIECES: usize = 16;
+const STREAM_PIECES: usize = 4;
 
 /// The writing end of a streamed response.
 #[derive(Clone, Debug)]

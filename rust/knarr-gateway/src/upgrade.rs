@@ -1,6 +1,8 @@
 //! Connection upgrades: parses the request headers, does the WebSocket handshake, and copies bytes between two upgraded
 //! connections.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,7 +13,8 @@ use http::HeaderMap;
 use http::header::{CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncWriteExt, copy_bidirectional_with_sizes};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, copy_bidirectional_with_sizes};
+use tokio::sync::Notify;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -25,6 +28,8 @@ pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Maximum size of a message; clients send 32 kB at a time.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// The same on a watch or log, whose client has nothing to send.
+const IGNORED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The buffer size in each direction.
 const COPY_BYTES: usize = 64 << 10;
 /// How long a client may take to read the last frames.
@@ -110,8 +115,17 @@ pub fn switching(protocol: &str) -> Reply {
 
 /// The client side, after the 101 response.
 pub async fn websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
-    let config =
-        WebSocketConfig::default().max_message_size(Some(MESSAGE_BYTES_MAX)).max_frame_size(Some(MESSAGE_BYTES_MAX));
+    limited_websocket(upgrade, MESSAGE_BYTES_MAX).await
+}
+
+/// Like `websocket`, if only the server sends data.
+pub async fn one_way_websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
+    limited_websocket(upgrade, IGNORED_MESSAGE_BYTES_MAX).await
+}
+
+async fn limited_websocket(upgrade: OnUpgrade, bytes_max: usize) -> Result<Socket, hyper::Error> {
+    let config = WebSocketConfig::default().max_message_size(Some(bytes_max)).max_frame_size(Some(bytes_max));
+    let config = config.read_buffer_size(config.read_buffer_size.min(bytes_max));
     Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgrade.await?), Role::Server, Some(config)).await)
 }
 
@@ -132,17 +146,55 @@ pub async fn finish(to_client: SplitSink<Socket, Message>, from_client: SplitStr
     .await;
 }
 
-/// Copies bytes in both directions until both sides are closed or one has failed.
+/// Copies bytes in both directions until both sides are closed, one has failed, or the client has left.
 pub async fn splice(client: OnUpgrade, backend: Upgraded) {
     let Ok(client) = client.await else { return };
-    let (mut client, mut backend) = (TokioIo::new(client), TokioIo::new(backend));
-    // Either side may disconnect at any time; the other one then sees a closed connection.
-    let _ = copy_bidirectional_with_sizes(&mut client, &mut backend, COPY_BYTES, COPY_BYTES).await;
+    copy_both_ways(TokioIo::new(client), TokioIo::new(backend), CLOSE_TIMEOUT).await;
+}
+
+/// grace: how long the backend may go on after the client's end. A silent command would keep the session forever.
+async fn copy_both_ways(
+    client: impl AsyncRead + AsyncWrite,
+    mut backend: impl AsyncRead + AsyncWrite + Unpin,
+    grace: Duration,
+) {
+    let (ended, (from_client, to_client)) = (Notify::new(), tokio::io::split(client));
+    let mut client = tokio::io::join(from_client.chain(EndSignal(&ended)), to_client);
+    let abandoned = async {
+        ended.notified().await;
+        tokio::time::sleep(grace).await;
+    };
+    tokio::select! {
+        // Either side may disconnect at any time; the other one then sees a closed connection.
+        _ = copy_bidirectional_with_sizes(&mut client, &mut backend, COPY_BYTES, COPY_BYTES) => {}
+        () = abandoned => {}
+    }
+}
+
+/// An empty reader that reports when it is read.
+struct EndSignal<'a>(&'a Notify);
+
+impl AsyncRead for EndSignal<'_> {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        self.0.notify_one();
+        Poll::Ready(Ok(()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_session_ends_with_its_client_even_if_the_backend_stays() {
+        let ((mut client, near), (far, mut backend)) = (tokio::io::duplex(64), tokio::io::duplex(64));
+        client.write_all(b"last").await.expect("written");
+        drop(client);
+        copy_both_ways(near, far, Duration::ZERO).await;
+        let mut received = String::new();
+        backend.read_to_string(&mut received).await.expect("closed");
+        assert_eq!(received, "last");
+    }
 
     #[test]
     fn the_handshake_is_that_of_the_rfc() {

@@ -68,6 +68,7 @@ async fn watches_of_a_client_are_limited() {
     assert_rejected(watch(&busy, "").await, "2 watches and streams for one client").await;
     assert_eq!(busy.ask("GET", MAPS, &[], "").await.0, 200);
     assert_rejected(watch(&other, "&labelSelector=a,b,c").await, "2 watches").await;
+    assert_rejected(watch(&other, "&changedFields=a,b,c").await, "2 watches").await;
     assert_eq!(watch(&other, "&labelSelector=a,b").await.status(), 200);
     for administrator in [world.admin(), user(&world, "root")] {
         assert_eq!(watch(&administrator, "&labelSelector=a,b,c").await.status(), 200);
@@ -86,6 +87,32 @@ async fn connections_of_a_client_are_limited() {
     assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
     drop(first);
     until(200, async || busy.response("GET", MAPS, &[], "").await).await;
+}
+
+/// Binds the role of `busy` to all users, and returns three ServiceAccounts of one namespace.
+async fn service_accounts(world: &World) -> [Client; 3] {
+    let binding = r#"{"metadata":{"name":"all"},"subjects":[{"kind":"Group","name":"system:authenticated"}],
+        "roleRef":{"kind":"ClusterRole","name":"busy"}}"#;
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    assert_eq!(world.admin().ask("POST", bindings, &[JSON], binding).await.0, 201);
+    ["a", "b", "c"].map(|name| user(world, &format!("system:serviceaccount:team:{name}")))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limits_of_a_namespace_grow_with_the_nodes_and_not_with_its_service_accounts() {
+    for (limits, limit) in [
+        (FlowLimits { streams: 1, ..FlowLimits::default() }, "2 watches and streams for one user"),
+        (FlowLimits { connections: 1, ..FlowLimits::default() }, "2 connections for one user"),
+    ] {
+        let (world, _, other) = world(limits).await;
+        let [first, second, third] = service_accounts(&world).await;
+        let watch = async |client: &Client| client.response("GET", &format!("{MAPS}?watch=1"), &[], "").await;
+        let open = [watch(&first).await, watch(&second).await, watch(&other).await];
+        assert_eq!(open.each_ref().map(Response::status), [200; 3]);
+        assert_rejected(watch(&third).await, limit).await;
+        assert_eq!(world.admin().ask("POST", "/api/v1/nodes", &[JSON], r#"{"metadata":{"name":"n"}}"#).await.0, 201);
+        until(200, async || watch(&third).await).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

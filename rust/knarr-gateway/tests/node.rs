@@ -59,7 +59,7 @@ impl NodeHandler for Node {
                 "exec" if request.query.contains(&("command".to_owned(), "missing".to_owned())) => {
                     whole(500, "container not found (\"c\")".to_owned())
                 }
-                "exec" | "portForward" => Ok(NodeReply::Upgrade(format!("{cri}{}", request.path))),
+                "exec" | "portForward" => Ok(NodeReply::Upgrade(format!("{cri}{}", request.path), stream_pair().1)),
                 "fail" => Err("a bug".to_owned()),
                 _ => whole(200, format!("{} {} {}", request.user.name, request.method, request.path)),
             }
@@ -114,7 +114,11 @@ async fn cri_exec(listener: TcpListener) {
 
 /// A node `n` with a pod `p`, its server, and a listener in place of its CRI runtime.
 async fn node_world() -> (World, TcpListener) {
-    let world = World::start("127.0.0.1:0", FlowLimits::default());
+    node_world_with(FlowLimits::default()).await
+}
+
+async fn node_world_with(limits: FlowLimits) -> (World, TcpListener) {
+    let world = World::start("127.0.0.1:0", limits);
     let cri = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let handler = Arc::new(Node { cri: format!("http://{}", cri.local_addr().expect("bound")) });
     let listener = listen::bind("127.0.0.1:0".parse().expect("an address")).expect("a port");
@@ -450,4 +454,50 @@ async fn the_node_proxy_gives_no_access_to_the_api() {
     assert!(code == 400 && body.contains("address not allowed"), "{code} {body}");
     set_kubelet_port(&world, port).await;
     assert_eq!(admin.ask("GET", "/api/v1/nodes/n/proxy/api/v1/secrets", &[], "").await.0, 401);
+}
+
+/// A user who has one verb on all resources, in addition to those of earlier calls.
+async fn user_who_may(world: &World, verb: &str) -> Client {
+    let metadata = format!(r#""metadata":{{"name":"{verb}"}}"#);
+    let role = format!(r#"{{{metadata},"rules":[{{"apiGroups":[""],"resources":["*"],"verbs":["{verb}"]}}]}}"#);
+    let binding = format!(
+        r#"{{{metadata},"subjects":[{{"kind":"User","name":"u"}}],"roleRef":{{"kind":"ClusterRole","name":"{verb}"}}}}"#
+    );
+    for (plural, body) in [("clusterroles", role), ("clusterrolebindings", binding)] {
+        let path = format!("/apis/rbac.authorization.k8s.io/v1/{plural}");
+        assert_eq!(world.admin().ask("POST", &path, &[("content-type", "application/json")], &body).await.0, 201);
+    }
+    world.client(Some(&world.pki.client("u", &[])))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_verb_get_reads_logs_but_opens_no_session() {
+    let (world, _cri) = node_world().await;
+    let reader = user_who_may(&world, "get").await;
+    websocket(&reader, &format!("{POD}/log"), "binary.k8s.io").await.expect("upgraded");
+    for subresource in ["exec", "attach", "portforward"] {
+        let path = format!("{POD}/{subresource}?command=sh&stdout=1&ports=80");
+        let (code, body) = websocket(&reader, &path, "v4.channel.k8s.io").await.expect_err("denied");
+        assert!(code == 403 && body.contains(&format!(r#"cannot create resource \"pods/{subresource}"#)), "{body}");
+        assert_eq!(reader.ask("GET", &path, &[("connection", "Upgrade"), ("upgrade", "SPDY/3.1")], "").await.0, 403);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_counts_as_a_stream_until_it_ends() {
+    let (world, cri) = node_world_with(FlowLimits { streams: 1, ..FlowLimits::default() }).await;
+    tokio::spawn(cri_exec(cri));
+    user_who_may(&world, "get").await;
+    let user = user_who_may(&world, "create").await;
+    let path = format!("{POD}/exec?command=cat&stdin=1&stdout=1");
+    let session = websocket(&user, &path, "v5.channel.k8s.io").await.expect("upgraded");
+    let log = async || user.ask("GET", &format!("{POD}/log"), &[], "").await.0;
+    assert_eq!(log().await, 429);
+    drop(session);
+    let served = async {
+        while log().await != 200 {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(120), served).await.expect("the stream is returned");
 }

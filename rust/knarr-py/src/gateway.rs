@@ -5,16 +5,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use knarr_authz::{Attributes, Decision, Target};
-use knarr_base::{BoxFuture, Term};
+use knarr_base::Term;
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::oidc::Configuration;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
-use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest};
+use knarr_gateway::cold::{ColdRequest, Reads};
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
 use knarr_gateway::proxy::Kubelets;
@@ -26,19 +24,12 @@ use parking_lot::Mutex;
 use pyo3::exceptions::{PyKeyError, PyOSError, PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 
 use crate::machinery::PyMachinery;
-use crate::response_stream::ResponseStream;
-use crate::runtime::{runtime, start_thread};
+use crate::routes::{Handlers, PyRoute};
+use crate::runtime::runtime;
 use crate::user::{PyUser, user_of};
-
-/// Maximum number of cold requests that wait for Python. Beyond it, they fail immediately instead of piling up.
-const COLD_QUEUE: usize = 1_024;
-
-/// Threads that call handlers. Only one at a time can run Python code, so more threads help only handlers that wait for
-/// something else.
-const COLD_THREADS: usize = 16;
 
 /// A request for a cold route or a node's path.
 #[pyclass(frozen, module = "knarr._core", name = "ColdRequest")]
@@ -87,106 +78,6 @@ impl PyColdRequest {
 
 /// Code, content type, body and headers of the response to a request from this process.
 type InProcessAnswer<'py> = (u16, String, Bound<'py, PyBytes>, BTreeMap<String, String>);
-
-type Answer = oneshot::Sender<Result<ColdReply, String>>;
-
-/// One call of a Python handler.
-struct Job {
-    handler: Arc<Py<PyAny>>,
-    request: ColdRequest,
-    answer: Answer,
-}
-
-/// The threads that call handlers. There is one at first, and another one is added when a request finds all of them
-/// busy, because a handler may wait for a response from its own server.
-struct Handlers {
-    jobs: SyncSender<Job>,
-    queue: Arc<Mutex<Receiver<Job>>>,
-    /// Requests that are waiting or in progress.
-    open: Arc<AtomicUsize>,
-    threads: AtomicUsize,
-}
-
-impl Handlers {
-    fn start() -> std::io::Result<Self> {
-        let (jobs, queue) = sync_channel::<Job>(COLD_QUEUE);
-        let handlers =
-            Self { jobs, queue: Arc::new(Mutex::new(queue)), open: Arc::default(), threads: AtomicUsize::new(0) };
-        handlers.add_thread()?;
-        Ok(handlers)
-    }
-
-    /// The thread ends when the last sender of jobs is dropped.
-    fn add_thread(&self) -> std::io::Result<()> {
-        let (queue, open) = (Arc::clone(&self.queue), Arc::clone(&self.open));
-        start_thread("knarr-python", move || {
-            loop {
-                let next = queue.lock().recv();
-                let Ok(Job { handler, request, answer }) = next else { return };
-                let result = Python::attach(|py| run_job(py, &handler, request).map_err(|error| describe(py, &error)));
-                open.fetch_sub(1, Ordering::Relaxed);
-                // The client may have disconnected; then nobody waits for the response.
-                let _ = answer.send(result);
-            }
-        })?;
-        self.threads.fetch_add(1, Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Errors: why there will be no response.
-    fn send(&self, job: Job) -> Result<(), String> {
-        let threads = self.threads.load(Ordering::Relaxed);
-        if self.open.fetch_add(1, Ordering::Relaxed) >= threads && threads < COLD_THREADS {
-            // Without another thread, the request waits for the existing ones.
-            let _ = self.add_thread();
-        }
-        self.jobs.try_send(job).map_err(|error| {
-            self.open.fetch_sub(1, Ordering::Relaxed);
-            match error {
-                TrySendError::Full(_) => "too many requests are waiting for Python".to_owned(),
-                TrySendError::Disconnected(_) => "the Python threads have ended".to_owned(),
-            }
-        })
-    }
-}
-
-/// A Python callable as a cold route: `handler(request) -> (code, content_type, body[, headers])`.
-struct PyRoute {
-    handler: Arc<Py<PyAny>>,
-    handlers: Arc<Handlers>,
-    authorizes: bool,
-}
-
-impl ColdHandler for PyRoute {
-    fn authorizes(&self) -> bool {
-        self.authorizes
-    }
-
-    fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
-        let (answer, answered) = oneshot::channel();
-        let sent = self.handlers.send(Job { handler: self.handler.clone(), request, answer });
-        Box::pin(async move {
-            sent?;
-            answered.await.unwrap_or_else(|_| Err("the handler's thread dropped the request".to_owned()))
-        })
-    }
-}
-
-fn run_job(py: Python<'_>, handler: &Py<PyAny>, request: ColdRequest) -> PyResult<ColdReply> {
-    let answer = handler.bind(py).call1((PyColdRequest(request),))?;
-    let code: u16 = answer.get_item(0)?.extract()?;
-    let content_type: String = answer.get_item(1)?.extract()?;
-    let body = answer.get_item(2)?;
-    let body = match body.cast::<ResponseStream>() {
-        Ok(stream) => ColdBody::Stream(stream.get().take_reader()?),
-        Err(_) => body.extract::<Vec<u8>>()?.into(),
-    };
-    let headers = match answer.len()? {
-        0..=3 => Vec::new(),
-        _ => answer.get_item(3)?.extract::<BTreeMap<String, String>>()?.into_iter().collect(),
-    };
-    Ok(ColdReply { code, content_type, body, headers })
-}
 
 /// An exception with its traceback, for the log.
 pub(crate) fn describe(py: Python<'_>, error: &PyErr) -> String {
@@ -281,10 +172,18 @@ impl Gateway {
     /// Handle `method` at `pattern` (`/a/{name}/b`, with an optional `{rest...}` at the end) with `handler(request) ->
     /// (code, content_type, body [, headers])`, which runs on one of a few threads. If it raises an exception, that is
     /// logged and the response is 500. body: bytes or a ResponseStream. authorizes: the handler checks permissions, and
-    /// users need none for the path.
-    #[pyo3(signature = (method, pattern, handler, *, authorizes=false))]
-    fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool) {
-        let route = PyRoute { handler: Arc::new(handler), handlers: Arc::clone(&self.handlers), authorizes };
+    /// users need none for the path. reads: the fields of each [`Reads`], in their order.
+    #[pyo3(signature = (method, pattern, handler, *, authorizes=false, reads=Vec::new()))]
+    fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool, reads: Vec<[String; 5]>) {
+        let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| Reads {
+            resource,
+            subresource,
+            namespace_from,
+            name_from,
+            when,
+        };
+        let reads = reads.into_iter().map(named).collect();
+        let route = PyRoute { handler: Arc::new(handler), handlers: Arc::clone(&self.handlers), authorizes, reads };
         self.core.cold.add(method, pattern, Arc::new(route));
     }
 

@@ -28,6 +28,7 @@ mod pod;
 mod quota;
 mod records;
 mod response_stream;
+mod routes;
 mod runtime;
 mod schedule;
 mod scheduler;

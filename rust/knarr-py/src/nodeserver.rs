@@ -80,15 +80,19 @@ impl NodeCall {
         self.writer.lock().take();
     }
 
-    /// Whether the client of a started response is gone.
+    /// Whether the client is gone: before the response, during a started one, or after an upgrade.
     #[getter]
     fn closed(&self) -> bool {
-        self.writer.lock().as_ref().is_some_and(StreamWriter::is_closed)
+        self.answer.lock().as_ref().is_some_and(Answer::is_closed)
+            || self.writer.lock().as_ref().is_some_and(StreamWriter::is_closed)
     }
 
     /// Forward the client's upgrade (exec, attach, port-forward) to this CRI streaming URL.
     fn proxy(&self, url: String) -> PyResult<()> {
-        self.answer(NodeReply::Upgrade(url))
+        let (writer, session) = stream_pair();
+        self.answer(NodeReply::Upgrade(url, session))?;
+        *self.writer.lock() = Some(writer);
+        Ok(())
     }
 }
 

@@ -342,8 +342,7 @@ def test_searches_that_start_slowly_leave_threads_for_others(mocks, monkeypatch)
         path = f"{SEARCH_PATH}?namespace=default&grep=slow"
         slow = [threads.submit(client.http.request, "GET", path) for _ in range(4)]
         eventually(lambda: len(waiting) == 4)
-        code, _, _, headers = mocks.cluster._server.gateway.call(User("team"), "GET", path)
-        assert (code, headers["retry-after"]) == (429, "1")
+        assert mocks.cluster._server.gateway.call(User("team"), "GET", f"{path}&timeout=10ms")[0] == 504
         assert messages(mocks.client.search_logs()) == []
     assert [each.result().strip() for each in slow] == [b'{"end":true,"partial":false}'] * 4
 

@@ -1,14 +1,28 @@
-"""Goal: a route written in Python may send requests to the server that called it. Method: handlers that call each
-other, more of them than the server's initial threads."""
+"""Goal: every route written in Python has its user's share of the threads, follows the API's conventions, and may send
+requests to the server that called it. Method: a server in this process, with handlers that block or call each other."""
 
 from __future__ import annotations
 
-from pathlib import Path
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
-from knarr.apiserver import ApiServer
+import pytest
+from knarr.apiserver import ApiServer, routes
 from knarr.apiserver.http import Request, Response, Route, User
+from polling import eventually
 
 from bench.composed import configure, options_of
+
+ADMIN = User("admin", groups=("system:masters",))
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
+    made = ApiServer.open(options_of(configure(str(tmp_path_factory.mktemp("routes") / "data"), "127.0.0.1", 7443)))
+    yield made
+    made.stop()
 
 
 def ask(server: ApiServer, request: Request) -> Response:
@@ -20,14 +34,48 @@ def ask(server: ApiServer, request: Request) -> Response:
     return Response(code, body + b" %d" % left)
 
 
-def test_a_handler_asks_its_own_server(tmp_path: Path) -> None:
-    server = ApiServer.open(options_of(configure(str(tmp_path / "data"), "127.0.0.1", 7443)))
-    try:
-        route, admin = Route("GET", "/ask/{left}", ask), User("admin", groups=("system:masters",))
-        server.add_route(route)
-        code, _, body, _ = server.gateway.call(admin, "GET", "/ask/5")
-        assert (code, body) == (200, b"0 1 2 3 4 5")
-        server.remove_route(route)
-        assert server.gateway.call(admin, "GET", "/ask/5")[0] == 404
-    finally:
-        server.stop()
+def test_a_handler_asks_its_own_server(server: ApiServer) -> None:
+    route = Route("GET", "/ask/{left}", ask, authorizes=True)
+    server.add_route(route)
+    code, _, body, _ = server.gateway.call(User("tenant"), "GET", "/ask/5")
+    assert (code, body) == (200, b"0 1 2 3 4 5")
+    server.remove_route(route)
+    assert server.gateway.call(ADMIN, "GET", "/ask/5")[0] == 404
+
+
+def test_a_user_gets_a_share_of_the_threads_and_what_times_out_never_runs(server: ApiServer) -> None:
+    begun, release = [], threading.Event()
+
+    def work(_: ApiServer, request: Request) -> Response:
+        begun.append(request.params["how"])
+        if request.params["how"] == "slow":
+            release.wait()
+        return Response(200, b"")
+
+    def call(namespace: int, account: int, how: str) -> int:
+        return server.gateway.call(User(f"system:serviceaccount:{namespace}:{account}"), "GET", f"/job/{how}")[0]
+
+    server.add_route(Route("GET", "/job/{how}", work, authorizes=True))
+    with ThreadPoolExecutor(32) as threads, ExitStack() as stack:
+        stack.callback(release.set)
+        for namespace in range(8):
+            assert call(namespace, 0, "quick") == 200
+            for account in range(4):
+                threads.submit(call, namespace, account, "slow")
+            eventually(lambda wanted=4 * (namespace + 1): begun.count("slow") == wanted)
+            assert call(namespace, 4, "late?timeout=10ms") == 504
+        assert server.gateway.call(ADMIN, "GET", "/job/quick")[0] == 200
+    assert call(0, 0, "quick") == 200 and "late" not in begun
+
+
+def test_no_route_of_knarr_makes_a_change_in_a_dry_run(server: ApiServer) -> None:
+    for route in routes.all_routes():
+        if route.method != "GET":
+            code, _, body, _ = server.gateway.call(ADMIN, route.method, route.pattern.format(name="a") + "?dryRun=All")
+            assert code == 400 and b"dryRun is not supported" in body, route.pattern
+
+
+@pytest.mark.parametrize("path", ["logs", "leadership", "masters", "security"])
+def test_the_routes_of_knarr_take_a_timeout(server: ApiServer, path: str) -> None:
+    codes = [server.gateway.call(ADMIN, "GET", f"/knarr/v1/{path}?timeout={text}")[0] for text in ("1m", "soon")]
+    assert codes == [200, 400]

@@ -6,8 +6,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from knarr.apiserver import usage
+from knarr import Cluster, codec
+from knarr.apiserver import running_pods, usage
+from knarr.apiserver.http import User
 from knarr.apiserver.routes import metrics
+from knarr.apiserver.running_pods import RunningPod
 from knarr.apiserver.usage import Usage, Use, between, hollow, read
 
 TEXT = """# HELP container_cpu_usage_seconds_total Cumulative cpu time
@@ -102,7 +105,7 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
     ],
 )
 def test_pods_on_hollow_nodes_use_what_they_say(annotations: dict[str, str], expected: Use) -> None:
-    assert hollow({"metadata": {"annotations": annotations}}) == expected
+    assert hollow(annotations) == expected
 
 
 def test_many_nodes_are_read_in_the_background_and_not_for_every_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -153,10 +156,7 @@ def test_timestamp_and_window_are_those_of_the_nodes_readings():
     """The autoscaler ignores what was measured before a pod was Ready, and a kubelet's readings are seconds old."""
     figures = between(sample(31.0, 10, 100, measured=20), sample(50.0, 15, 120, measured=35))
     node = {"metadata": {"name": "n"}, "status": {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}}}
-    status = {"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]}
-    pods = [
-        {"metadata": {"namespace": "n", "name": name}, "spec": {"nodeName": "n"}, "status": status} for name in "pq"
-    ]
+    pods = [RunningPod("n", name, "n", b"{}", ["c"], {}) for name in "pq"]
     server = SimpleNamespace(
         usage=SimpleNamespace(of=lambda _: {"n": figures}),
         local=SimpleNamespace(request=lambda *_, **__: {"items": [node]}),
@@ -166,3 +166,37 @@ def test_timestamp_and_window_are_those_of_the_nodes_readings():
         ("n", "1970-01-01T00:00:35Z", "15s"),
         ("p", "1970-01-01T00:00:35Z", "15s"),
     ]
+
+
+def test_pod_metrics_decode_no_whole_pod(monkeypatch):
+    monkeypatch.setattr(running_pods, "_NAMESPACE_PAGE", 2)
+    with Cluster(controllers=()) as cluster:
+        server, decoded = cluster._server, []
+        cluster.client.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}})
+        cluster.client.apply({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}})
+        for name in "abcd":
+            metadata = {"name": name, "labels": {"app": name}, "annotations": {usage.CPU: "7m"}}
+            spec = {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}
+            cluster.client.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
+        status = {"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]}
+        for name in "abd":
+            cluster.client.patch(f"pod/{name}", {"status": status}, subresource="status")
+        request = server.local.request
+        monkeypatch.setattr(
+            server.local, "request", lambda *args, **more: decoded.extend(args) or request(*args, **more)
+        )
+
+        def get(path, accept="application/json"):
+            user, uri = User("root", groups=("system:masters",)), f"/apis/{metrics.VERSION}/{path}"
+            return codec.yaml_load_all(server.gateway.call(user, "GET", uri, b"", {"accept": accept})[2])[0]
+
+        for accept in ("application/json", "application/yaml"):
+            items = get("namespaces/default/pods", accept)["items"]
+            assert [each["metadata"]["labels"]["app"] for each in items] == list("abd")
+            assert get("pods?labelSelector=app%3Dc", accept)["items"] == []
+        assert get("namespaces/default/pods/a")["containers"] == [
+            {"name": "c", "usage": {"cpu": "7m", "memory": "8Mi"}}
+        ]
+        assert get("namespaces/default/pods/c")["code"] == 404
+        assert get("nodes/n")["usage"]["cpu"] == "21m"
+        assert "pods" not in decoded

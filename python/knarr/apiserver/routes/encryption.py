@@ -39,14 +39,12 @@ def status(server: ApiServer, request: Request) -> Response:
 
 def enable(server: ApiServer, request: Request) -> Response:
     """POST /knarr/v1/encryption/enable"""
-    reject_dry_run(request)
     with manager(server) as encryption:
         return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
 
 
 def rotate(server: ApiServer, request: Request) -> Response:
     """POST /knarr/v1/encryption/rotate"""
-    reject_dry_run(request)
     with manager(server) as encryption:
         return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
 
@@ -55,11 +53,6 @@ def keys_for_new_master(server: ApiServer) -> Object:
     """What the response to a joining master says about encryption."""
     with manager(server) as encryption:
         return {"encryptionKeys": encryption.keys_for_new_master()}
-
-
-def reject_dry_run(request: Request) -> None:
-    if "dryRun" in request.query:
-        raise StatusError.bad_request("dryRun is not supported")
 
 
 ROUTES = [Route("GET", PATH, status), Route("POST", f"{PATH}/enable", enable), Route("POST", f"{PATH}/rotate", rotate)]

@@ -5,13 +5,14 @@ The gateway does not call these routes while an APIService assigns the group to 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer, wants_table
+from knarr.apiserver.http import Object, Request, Response, Route, answer, answer_list, wants_table
+from knarr.apiserver.running_pods import RunningPod, get_running, list_running
 from knarr.apiserver.usage import Figures, Use, Window, hollow, is_hollow
-from knarr.codec import Quantity
+from knarr.codec import Quantity, json_loads
 from knarr.errors import StatusError
 from knarr.kits import clock
 
@@ -30,7 +31,7 @@ _TIME: Final = "%Y-%m-%dT%H:%M:%SZ"
 def nodes(server: ApiServer, request: Request) -> Response:
     """GET .../nodes"""
     listed = server.local.request("list", "", "v1", "nodes", query=_selection(request))["items"]
-    return _list(request, "NodeMetricsList", list(_nodes(server, listed)))
+    return _list(request, "NodeMetricsList", _nodes(server, listed))
 
 
 def node(server: ApiServer, request: Request) -> Response:
@@ -43,14 +44,14 @@ def node(server: ApiServer, request: Request) -> Response:
 def pods(server: ApiServer, request: Request) -> Response:
     """GET .../pods, for all namespaces or one"""
     namespace = request.params.get("namespace", "")
-    listed = server.local.request("list", "", "v1", "pods", namespace, query=_selection(request))["items"]
-    return _list(request, "PodMetricsList", list(_pods(server, listed)))
+    listed = list(list_running(server.local, namespace, _selection(request)))
+    return _list(request, "PodMetricsList", _pods(server, listed))
 
 
 def pod(server: ApiServer, request: Request) -> Response:
     """GET .../namespaces/{namespace}/pods/{name}"""
     namespace, name = request.params["namespace"], request.params["name"]
-    found = next(_pods(server, [server.local.request("get", "", "v1", "pods", namespace, name)]), None)
+    found = next(_pods(server, get_running(server.local, namespace, name)), None)
     return _one(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
 
 
@@ -63,29 +64,28 @@ def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
     spent: dict[str, list[Use]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
     if spent:
         query = {} if len(spent) > 1 else {"fieldSelector": f"spec.nodeName={next(iter(spent))}"}
-        for each in server.local.request("list", "", "v1", "pods", query=query)["items"]:
-            if _runs(each) and each["spec"]["nodeName"] in spent:
-                spent[each["spec"]["nodeName"]] += [hollow(each)] * len(each["spec"]["containers"])
+        for running in list_running(server.local, "", query):
+            if running.node in spent:
+                spent[running.node] += [hollow(running.annotations)] * len(running.containers)
     for each in listed:
         name = each["metadata"]["name"]
         if name in spent:
             total = Use(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
-            yield _shown(each) | {"usage": _usage(total)}
+            yield _shown(each["metadata"]) | {"usage": _usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _shown(each, used[name].window()) | {"usage": _usage(use)}
+            yield _shown(each["metadata"], used[name].window()) | {"usage": _usage(use)}
 
 
-def _pods(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
-    listed = [each for each in listed if _runs(each)]
-    where = {each["metadata"]["name"]: each for each in _named(server, {each["spec"]["nodeName"] for each in listed})}
+def _pods(server: ApiServer, listed: list[RunningPod]) -> Iterator[Object]:
+    where = {each["metadata"]["name"]: each for each in _named(server, {each.node for each in listed})}
     used = server.usage.of(each for each in where.values() if not is_hollow(each))
     for each in listed:
-        on = where.get(each["spec"]["nodeName"])
-        if on is None:
+        on = where.get(each.node)
+        if on is None or not each.containers:
             continue
         if is_hollow(on):
-            containers = [{"name": one["name"], "usage": _usage(hollow(each))} for one in each["spec"]["containers"]]
-            yield _shown(each) | {"containers": containers}
+            containers = [{"name": name, "usage": _usage(hollow(each.annotations))} for name in each.containers]
+            yield _shown(_metadata(each)) | {"containers": containers}
         elif (figures := used.get(on["metadata"]["name"])) and (found := _measured(each, figures)):
             yield found
 
@@ -98,32 +98,29 @@ def _named(server: ApiServer, names: set[str]) -> list[Object]:
     return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
-def _measured(pod: Object, figures: Figures) -> Object | None:
+def _measured(pod: RunningPod, figures: Figures) -> Object | None:
     """The metrics of its running containers; None if one of them has none yet."""
-    metadata, status = pod["metadata"], pod["status"]
-    states = [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
-    running = [state["name"] for state in states if "running" in (state.get("state") or {})]
-    keys = [(metadata["namespace"], metadata["name"], name) for name in running]
-    if not keys or any(key not in figures.used for key in keys):
+    keys = [(pod.namespace, pod.name, name) for name in pod.containers]
+    if any(key not in figures.used for key in keys):
         return None
     containers = [{"name": key[2], "usage": _usage(figures.used[key])} for key in keys]
-    return _shown(pod, figures.window(keys)) | {"containers": containers}
+    return _shown(_metadata(pod), figures.window(keys)) | {"containers": containers}
 
 
-def _runs(pod: Object) -> bool:
-    return bool(pod["spec"].get("nodeName") and pod["status"].get("phase") == "Running")
+def _metadata(pod: RunningPod) -> Object:
+    return {"name": pod.name, "namespace": pod.namespace, "labels": json_loads(pod.labels)}
 
 
 def _usage(use: Use) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
-def _shown(of: Object, window: Window | None = None) -> Object:
-    """The metadata of its metrics. Those of a hollow node have no window, and are of this moment."""
-    now, known = clock.now(), of["metadata"]
+def _shown(known: Object, window: Window | None = None) -> Object:
+    """The head of an object's metrics. Those of a hollow node have no window, and are of this moment."""
+    now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
     measured = end.strftime(_TIME)
-    metadata = {key: known[key] for key in ("name", "namespace") if key in known}
+    metadata: Object = {key: known[key] for key in ("name", "namespace") if key in known}
     metadata["creationTimestamp"] = now.strftime(_TIME)
     if known.get("labels"):
         metadata["labels"] = known["labels"]
@@ -134,31 +131,33 @@ def _one(request: Request, kind: str, plural: str, name: str, found: Object | No
     if found is None:
         raise StatusError.not_found(GROUP, plural, name)
     if wants_table(request):
-        return answer(request, _table([found]))
+        return _table(request, [found])
     return answer(request, {"kind": kind, "apiVersion": VERSION} | found, protobuf=False)
 
 
-def _list(request: Request, kind: str, items: list[Object]) -> Response:
+def _list(request: Request, kind: str, items: Iterable[Object]) -> Response:
     if wants_table(request):
-        return answer(request, _table(items))
-    return answer(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}, "items": items}, protobuf=False)
+        return _table(request, items)
+    return answer_list(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}}, "items", items)
 
 
-def _table(items: list[Object]) -> Object:
+def _table(request: Request, items: Iterable[Object]) -> Response:
     """The table that `kubectl get` shows: one row with totals per object."""
     columns: list[dict[str, Any]] = [
         {"name": "Name", "type": "string", "format": "name", "description": "Name of the resource"},
         *({"name": name, "type": "string", "format": "quantity", "description": ""} for name in _RESOURCES),
         {"name": "Window", "type": "string", "format": "duration", "description": ""},
     ]
-    rows = []
-    for item in items:
-        uses = [item["usage"]] if "usage" in item else [each["usage"] for each in item["containers"]]
-        totals = [str(sum((Quantity(use[name]) for use in uses[1:]), Quantity(uses[0][name]))) for name in _RESOURCES]
-        head = {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": item["metadata"]}
-        rows.append({"cells": [item["metadata"]["name"], *totals, item["window"]], "object": head})
     defined = [column | {"priority": 0} for column in columns]
-    return {"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {}, "columnDefinitions": defined, "rows": rows}
+    head = {"kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": {}, "columnDefinitions": defined}
+    return answer_list(request, head, "rows", map(_row, items))
+
+
+def _row(item: Object) -> Object:
+    uses = [item["usage"]] if "usage" in item else [each["usage"] for each in item["containers"]]
+    totals = [str(sum((Quantity(use[name]) for use in uses[1:]), Quantity(uses[0][name]))) for name in _RESOURCES]
+    head = {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": item["metadata"]}
+    return {"cells": [item["metadata"]["name"], *totals, item["window"]], "object": head}
 
 
 ROUTES = [

@@ -13,8 +13,9 @@ use knarr_machinery::Status;
 use super::backend::Backend;
 use super::identity::identify;
 use crate::clients::Client;
-use crate::connections::StreamGuard;
+use crate::connections;
 use crate::gateway::Gateway;
+use crate::listen::Peer;
 use crate::proxy::kubelet;
 use crate::proxy::raw::{self, end_to_end};
 use crate::reply::{self, Reply};
@@ -32,7 +33,7 @@ pub(crate) struct Proxied<'a> {
     pub path: &'a str,
     pub user: &'a User,
     /// None: this process.
-    pub source: Option<IpAddr>,
+    pub peer: Option<&'a Peer>,
     /// None: it has no limits.
     pub client: Option<&'a Arc<Client>>,
 }
@@ -46,7 +47,7 @@ impl Gateway {
         body: Upload,
         on_upgrade: Option<OnUpgrade>,
     ) -> Result<Reply, Status> {
-        let Proxied { parts, info, path, user, source, client } = proxied;
+        let Proxied { parts, info, path, user, peer, client } = proxied;
         // The other server could read such a path as another one than was authorized.
         if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
             return Ok(reply::not_found(false));
@@ -62,7 +63,7 @@ impl Gateway {
         let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);
         let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
-        *request.headers_mut() = forwarded(&parts.headers, protocol, source);
+        *request.headers_mut() = forwarded(&parts.headers, protocol, peer.map(|peer| peer.address.ip()));
         identify(request.headers_mut(), user)?;
         let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
         {
@@ -74,7 +75,7 @@ impl Gateway {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
         }
         let mut reply = raw::relay(response, protocol, on_upgrade).await?;
-        reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() });
+        connections::hold(usage, &mut reply, peer);
         Ok(reply)
     }
 }

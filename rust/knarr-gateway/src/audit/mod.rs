@@ -185,9 +185,14 @@ impl<'a> Arrival<'a> {
         let (parts, info) = (self.parts, self.info);
         let unusual = (info.verb.is_empty() && info.resource.is_none()).then(|| parts.method.as_str().to_lowercase());
         let routed = routed_path(info);
-        let target = routed.as_deref().map_or(info.attributes().target, Target::Path);
-        let attributes = Attributes { verb: unusual.as_deref().unwrap_or(info.verb), target };
-        let treatment = audit.policy.treatment(user, &attributes)?;
+        let mut attributes = info.attributes();
+        let treatment = if info.alias.is_some() {
+            audit.policy.treatment_of_alias(user, &attributes, routed.as_deref().unwrap_or(info.path))?
+        } else {
+            attributes.target = routed.as_deref().map_or(attributes.target, Target::Path);
+            attributes.verb = unusual.as_deref().unwrap_or(info.verb);
+            audit.policy.treatment(user, &attributes)?
+        };
         let origin = Origin {
             id: self.id,
             uri: parts.uri.path_and_query().map_or("", |uri| uri.as_str()),
@@ -195,8 +200,8 @@ impl<'a> Arrival<'a> {
             headers: Some(&parts.headers),
             address: self.address,
         };
-        let version = info.resource.as_ref().map_or("", |found| &found.version);
-        let streams = info.verb == "watch" || info.resource.as_ref().is_some_and(route::is_proxied);
+        let version = info.accessed().map_or("", |found| &found.version);
+        let streams = info.verb == "watch" || info.accessed().is_some_and(route::is_proxied);
         Some(Trail::begin(audit, treatment, received, &origin, user, (&attributes, version), streams))
     }
 }

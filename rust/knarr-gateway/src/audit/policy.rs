@@ -112,10 +112,31 @@ impl Policy {
 
     /// None: the request is not audited. user: the sender, not whom it impersonates; None if authentication has failed.
     pub(crate) fn treatment(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<Treatment> {
+        self.rule(user, request)?.treatment
+    }
+
+    /// For a path that stands for a resource. Rules for the path count if no rule records the resource or
+    /// excludes it by name or namespace.
+    pub(crate) fn treatment_of_alias(
+        &self,
+        user: Option<&User>,
+        request: &Attributes<'_>,
+        path: &str,
+    ) -> Option<Treatment> {
+        let by_path = Attributes { verb: request.verb, target: Target::Path(path) };
+        match self.rule(user, request) {
+            Some(rule) if rule.treatment.is_some() || !rule.resources.is_empty() || !rule.namespaces.is_empty() => {
+                rule.treatment
+            }
+            _ => self.treatment(user, &by_path),
+        }
+    }
+
+    fn rule(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<&Rule> {
         let matches = |rule: &&Rule| {
             rule.matches_user(user) && admits(&rule.verbs, request.verb) && rule.matches_target(&request.target)
         };
-        self.0.iter().find(matches)?.treatment
+        self.0.iter().find(matches)
     }
 }
 

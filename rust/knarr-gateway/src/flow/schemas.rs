@@ -15,6 +15,7 @@ use knarr_value::{Str, Value, stored, value};
 use parking_lot::Mutex;
 
 use super::seats::{Level, Seats};
+use crate::shares::share_holder;
 
 const KEYS: &[u8] = b"flowcontrol.apiserver.k8s.io/";
 const KEYS_END: &[u8] = b"flowcontrol.apiserver.k8s.io0";
@@ -75,7 +76,7 @@ impl Table {
         // The last one matches everybody, including users without groups.
         let schema = found.unwrap_or(&self.0[self.0.len() - 1]);
         let flow = match (schema.flows.as_str(), attributes.target) {
-            ("ByUser", _) => user.name.clone(),
+            ("ByUser", _) => share_holder(&user.name).to_owned(),
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace.to_owned(),
             _ => String::new(),
         };

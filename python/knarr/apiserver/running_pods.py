@@ -1,0 +1,73 @@
+"""The few fields of running pods that their metrics need.
+
+A tenant decides how large a pod is, and a decoded one takes twenty times its size. So the core picks the fields from
+the text, a page at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from knarr import _core, codec
+from knarr.apiserver.local import Local
+from knarr.apiserver.usage import CPU, MEMORY
+
+_NAMESPACE_PAGE: Final = 20
+_CLUSTER_PAGE: Final = 500
+_FIELDS: Final = (
+    "spec.nodeName",
+    "status.phase",
+    "metadata.labels",
+    "status.initContainerStatuses",
+    "status.containerStatuses",
+    *(f"metadata.annotations['{name}']" for name in (CPU, MEMORY)),
+)
+
+
+class RunningPod(NamedTuple):
+    """labels: as JSON. containers: the names of the running ones. annotations: those that hollow nodes obey."""
+
+    namespace: str
+    name: str
+    node: str
+    labels: bytes
+    containers: list[str]
+    annotations: Mapping[str, str]
+
+
+def list_running(local: Local, namespace: str, selectors: Mapping[str, str]) -> Iterator[RunningPod]:
+    """selectors: the parameters of a list. Raises StatusError."""
+    fields = ",".join(filter(None, ("status.phase=Running", selectors.get("fieldSelector"))))
+    query = {**selectors, "fieldSelector": fields, "limit": str(_NAMESPACE_PAGE if namespace else _CLUSTER_PAGE)}
+    while True:
+        pods, query["continue"] = _read_page(local.read_text("pods", namespace, "", query))
+        yield from pods
+        if not query["continue"]:
+            return
+
+
+def get_running(local: Local, namespace: str, name: str) -> list[RunningPod]:
+    """Empty if the pod does not run. Raises StatusError if it does not exist."""
+    return _read_page(b'{"items":[%b]}' % local.read_text("pods", namespace, name, {}))[0]
+
+
+def _read_page(text: bytes) -> tuple[list[RunningPod], str]:
+    """Also returns the token of the next page."""
+    view = _core.View(_FIELDS)
+    view.begin()
+    version, token = view.page(text)
+    view.finish(version)
+    rows = view.lens(tuple, _FIELDS)
+    pods = (_if_running(rows.get(namespace, name)) for namespace, name, *_ in sorted(view.lens(tuple, ()).all()))
+    return [pod for pod in pods if pod is not None], token
+
+
+def _if_running(row: Any) -> RunningPod | None:
+    namespace, name, _uid, _revision, node, phase, labels, init_statuses, statuses, cpu, memory = row
+    if not node or phase != "Running":
+        return None
+    states = (*(init_statuses or ()), *(statuses or ()))
+    containers = [state["name"] for state in states if "running" in (state.get("state") or {})]
+    annotations = {key: value for key, value in ((CPU, cpu), (MEMORY, memory)) if value}
+    return RunningPod(namespace, name, node, codec.json_dumps(labels), containers, annotations)

@@ -1,0 +1,145 @@
+//! Calls the Python handlers of cold routes. A request waits for its user's share of the threads before it becomes a
+//! job, so one that times out or loses its client meanwhile never runs.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+
+use knarr_base::BoxFuture;
+use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest, Reads, Reservation, ThreadShares};
+use parking_lot::Mutex;
+use pyo3::prelude::*;
+use tokio::sync::oneshot;
+
+use crate::gateway::{PyColdRequest, describe};
+use crate::response_stream::ResponseStream;
+use crate::runtime::start_thread;
+
+/// Those of the shares, and some for the requests that handlers send to their own server.
+const COLD_THREADS: usize = ThreadShares::THREADS as usize + 16;
+
+thread_local! {
+    static CALLS_HANDLERS: Cell<bool> = const { Cell::new(false) };
+}
+
+type Answer = oneshot::Sender<Result<ColdReply, String>>;
+
+/// One call of a Python handler.
+struct Job {
+    handler: Arc<Py<PyAny>>,
+    request: ColdRequest,
+    answer: Answer,
+    /// Held until the handler has returned, even if its client has left.
+    share: Option<Reservation>,
+}
+
+/// The threads that call handlers. There is one at first, and another one is added when a request finds all of them
+/// busy, because a handler may wait for a response from its own server.
+pub(crate) struct Handlers {
+    shares: ThreadShares,
+    jobs: SyncSender<Job>,
+    queue: Arc<Mutex<Receiver<Job>>>,
+    /// Requests that are waiting or in progress.
+    open: Arc<AtomicUsize>,
+    threads: AtomicUsize,
+}
+
+impl Handlers {
+    pub fn start() -> std::io::Result<Self> {
+        let (jobs, queue) = sync_channel::<Job>(2 * COLD_THREADS);
+        let handlers = Self {
+            shares: ThreadShares::default(),
+            jobs,
+            queue: Arc::new(Mutex::new(queue)),
+            open: Arc::default(),
+            threads: AtomicUsize::new(0),
+        };
+        handlers.add_thread()?;
+        Ok(handlers)
+    }
+
+    /// The thread ends when the last sender of jobs is dropped.
+    fn add_thread(&self) -> std::io::Result<()> {
+        let (queue, open) = (Arc::clone(&self.queue), Arc::clone(&self.open));
+        start_thread("knarr-python", move || {
+            CALLS_HANDLERS.set(true);
+            loop {
+                let next = queue.lock().recv();
+                let Ok(Job { handler, request, answer, share }) = next else { return };
+                let result = Python::attach(|py| match answer.is_closed() {
+                    true => Err("the client has left".to_owned()),
+                    false => run_job(py, &handler, request).map_err(|error| describe(py, &error)),
+                });
+                open.fetch_sub(1, Ordering::Relaxed);
+                drop(share);
+                // The client may have disconnected; then nobody waits for the response.
+                let _ = answer.send(result);
+            }
+        })?;
+        self.threads.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Errors: why there will be no response.
+    fn send(&self, job: Job) -> Result<(), String> {
+        let threads = self.threads.load(Ordering::Relaxed);
+        if self.open.fetch_add(1, Ordering::Relaxed) >= threads && threads < COLD_THREADS {
+            // Without another thread, the request waits for the existing ones.
+            let _ = self.add_thread();
+        }
+        self.jobs.try_send(job).map_err(|error| {
+            self.open.fetch_sub(1, Ordering::Relaxed);
+            match error {
+                TrySendError::Full(_) => "too many requests are waiting for Python".to_owned(),
+                TrySendError::Disconnected(_) => "the Python threads have ended".to_owned(),
+            }
+        })
+    }
+}
+
+/// A Python callable as a cold route: `handler(request) -> (code, content_type, body[, headers])`.
+pub(crate) struct PyRoute {
+    pub handler: Arc<Py<PyAny>>,
+    pub handlers: Arc<Handlers>,
+    pub authorizes: bool,
+    pub reads: Vec<Reads>,
+}
+
+impl ColdHandler for PyRoute {
+    fn authorizes(&self) -> bool {
+        self.authorizes
+    }
+
+    fn reads(&self) -> &[Reads] {
+        &self.reads
+    }
+
+    fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
+        // A handler that waits for its own server already has a share, and could wait for itself.
+        let (handler, handlers, is_nested) = (self.handler.clone(), self.handlers.clone(), CALLS_HANDLERS.get());
+        Box::pin(async move {
+            let share = if is_nested { None } else { Some(handlers.shares.reserve(&request.user).await) };
+            let (answer, answered) = oneshot::channel();
+            handlers.send(Job { handler, request, answer, share })?;
+            answered.await.unwrap_or_else(|_| Err("the handler's thread dropped the request".to_owned()))
+        })
+    }
+}
+
+fn run_job(py: Python<'_>, handler: &Py<PyAny>, request: ColdRequest) -> PyResult<ColdReply> {
+    let answer = handler.bind(py).call1((PyColdRequest(request),))?;
+    let code: u16 = answer.get_item(0)?.extract()?;
+    let content_type: String = answer.get_item(1)?.extract()?;
+    let body = answer.get_item(2)?;
+    let body = match body.cast::<ResponseStream>() {
+        Ok(stream) => ColdBody::Stream(stream.get().take_reader()?),
+        Err(_) => body.extract::<Vec<u8>>()?.into(),
+    };
+    let headers = match answer.len()? {
+        0..=3 => Vec::new(),
+        _ => answer.get_item(3)?.extract::<BTreeMap<String, String>>()?.into_iter().collect(),
+    };
+    Ok(ColdReply { code, content_type, body, headers })
+}
