@@ -3,10 +3,21 @@ that answers reviews and counts them."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
-from knarr.agent.server.access import ALLOWED_SECONDS, ANONYMOUS, REFUSED_SECONDS, Access, Asker, subresources, trusted
+from knarr.agent.server.access import (
+    ALLOWED_SECONDS,
+    ANONYMOUS,
+    REFUSED_SECONDS,
+    REVIEWS_MAX,
+    Access,
+    Asker,
+    subresources,
+    trusted,
+)
+from knarr.agent.server.dispatch import NodeApi
 from knarr.client import ApiError
 
 STRANGER = Asker(ANONYMOUS)
@@ -82,3 +93,24 @@ async def test_users_by_certificate_are_reviewed_too() -> None:
     assert denied is not None and denied.code == 403
     assert denied.message == "Forbidden (user=bob, verb=get, resource=nodes, subresource(s)=[pods proxy])\n"
     assert await access.check(Asker("prometheus"), {}, "GET", "/metrics") is None
+
+
+@pytest.mark.parametrize("change", [NodeApi.reload, lambda api: api.revoke("host", 1)])
+async def test_no_cached_token_outlives_its_key_or_host(change: Any) -> None:
+    reviews, request = Reviews(), (STRANGER, {"authorization": "Bearer good"}, "GET", "/metrics")
+    access = Access(reviews, "n", lambda: 0.0)  # type: ignore[arg-type]
+    await access.check(*request)
+    change(NodeApi(None, None, access))  # type: ignore[arg-type]
+    assert await access.check(*request) is None, "a master that has not heard of the change yet"
+    reviews.fails = True
+    assert (await access.check(*request)).code == 401  # type: ignore[union-attr]
+
+
+async def test_a_flood_of_tokens_takes_few_of_the_nodes_requests() -> None:
+    reviews, begun = Reviews(), []
+    reviews.create = lambda *_: begun.append(1) or asyncio.sleep(0, {})  # type: ignore[method-assign]
+    access = Access(reviews, "n")  # type: ignore[arg-type]
+    flood = asyncio.gather(*(access.check(STRANGER, {"authorization": f"Bearer {n}"}, "GET", "/") for n in range(50)))
+    await asyncio.sleep(0)
+    assert len(begun) == REVIEWS_MAX
+    assert {denied.code for denied in await flood} == {401}

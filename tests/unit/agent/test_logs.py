@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import threading
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from hypothesis import strategies as st
 from knarr.agent.server.logs import (
     SETTLE_SECONDS,
     LogOptions,
+    Readers,
     is_due,
     last_lines,
     parse_line,
@@ -168,3 +170,19 @@ async def test_other_tasks_run_while_a_log_is_searched(log: Path) -> None:
     await asyncio.sleep(0)
     assert not search.done()
     assert await search == b"new\n"
+
+
+async def test_the_logs_of_a_namespace_are_read_by_one_thread(tmp_path: Path) -> None:
+    path, busy, release = tmp_path / "0.log", Readers(), threading.Event()
+    path.write_bytes(b"2026-01-31T10:00:00Z stdout F line\n")
+
+    async def whole(readers: Readers) -> list[bytes]:
+        return [each async for each in read(path, LogOptions(), lambda: asyncio.sleep(0, False), readers)]
+
+    slow, behind = asyncio.create_task(busy.disk.run(release.wait)), asyncio.create_task(whole(busy))
+    try:
+        assert await whole(Readers()) == [b"line\n"]
+        assert (behind.done(), busy.count) == (False, 1)
+    finally:
+        release.set()
+    assert (await slow, await behind, busy.count) == (True, [b"line\n"], 0)

@@ -11,6 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+from knarr.agent.server import dispatch, shares
 from knarr.agent.server.access import Access
 from knarr.agent.server.dispatch import Bridge
 from knarr.agent.server.handlers import Chunks, Upgrade, Whole
@@ -29,6 +31,9 @@ class Call:
     @property
     def closed(self) -> bool:
         return self._left <= 0
+
+    def leave(self) -> None:
+        self._left = 0
 
     def respond(self, code: int, content_type: str, body: bytes) -> None:
         self.log.append((code, body))
@@ -58,9 +63,9 @@ class FakeHandlers:
         self.closed = False
 
     async def handle(self, method: str, path: str, query: dict[str, list[str]]) -> Whole | Chunks | Upgrade:
-        if path == "/whole":
+        if path.endswith("/whole"):
             return Whole(201, "text/plain", repr(query).encode())
-        if path == "/upgrade":
+        if path.endswith("/upgrade"):
             return Upgrade("http://x")
         return Chunks("text/plain", self._pieces())
 
@@ -117,3 +122,41 @@ async def test_clients_that_do_not_read_hold_no_thread() -> None:
     await stalled.wait()
     assert await asyncio.to_thread(call.ended.is_set) is False
     await bridge.close()
+
+
+async def test_a_namespace_has_a_share_of_the_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (("NAMESPACE_STREAMS_MAX", 3), ("STREAMS_MAX", 5), ("NAMESPACE_STREAMS_MIN", 1)):
+        monkeypatch.setattr(shares, name, value)
+    bridge, calls = Bridge(FakeHandlers(), Access(FakeClient(), "n")), []  # type: ignore[arg-type]
+
+    async def admitted(path: str) -> int:
+        """Of five requests."""
+        for _ in range(5):
+            calls.append(call := Call(path))
+            bridge.call(call)
+            await asyncio.to_thread(call.ended.wait)
+        return sum(call.log[0][0] != 429 for call in calls[-5:])
+
+    assert await admitted("/containerLogs/a/whole") == 5
+    assert [await admitted(f"/exec/{namespace}/upgrade") for namespace in "abc"] == [3, 2, 1]
+    assert await admitted("/containerLogs/a/whole") == 0
+    for call in calls:
+        call.leave()
+    assert await admitted("/portForward/a/upgrade") == 3
+    await bridge.close()
+
+
+async def test_work_ends_when_its_client_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dispatch, "CLIENT_CHECK_SECONDS", 0.001)
+    call, work = Call("/slow"), asyncio.get_running_loop().create_future()
+    handlers = SimpleNamespace(handle=lambda *_: call.leave() or work)
+    bridge = Bridge(handlers, Access(FakeClient(), "n"))  # type: ignore[arg-type]
+    bridge.call(call)
+    await asyncio.wait((work,))
+    assert work.cancelled() and call.log == []
+    await bridge.close()
+
+
+def test_a_request_works_for_the_namespace_that_it_reads() -> None:
+    query = [("namespace", "b")]
+    assert [shares.tenant_of(path, query) for path in ("/exec/a/p/c", "/logSearch", "/metrics")] == ["a", "b", ""]

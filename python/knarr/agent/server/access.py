@@ -9,6 +9,7 @@ Source: Kubernetes 1.34, pkg/kubelet/server/auth.go, server.go (InstallAuthFilte
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -24,6 +25,8 @@ TOKEN_SECONDS = 120.0
 ALLOWED_SECONDS, REFUSED_SECONDS = 300.0, 30.0
 ANSWERS_MAX = 1024
 """Cached answers; the oldest is dropped first."""
+REVIEWS_MAX = 8
+"""Reviews in progress. They count against the node's own limits at the API, like its Lease."""
 ANONYMOUS = "system:anonymous"
 """The user of a client without a certificate."""
 _VERBS = {"POST": "create", "GET": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
@@ -69,6 +72,14 @@ class Access:
     def __init__(self, client: Client, node: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._client, self._node, self._clock = client, node, clock
         self._kept: dict[Any, tuple[float, Any]] = {}
+        self._reviews = asyncio.Semaphore(REVIEWS_MAX)
+        self._caches_tokens_from = clock()
+
+    def forget_tokens(self) -> None:
+        """After a key was retired or a host removed. A master may learn of that later than this node, so no token is
+        cached for a while."""
+        self._kept = {key: kept for key, kept in self._kept.items() if not isinstance(kept[1], Asker)}
+        self._caches_tokens_from = self._clock() + TOKEN_SECONDS
 
     async def check(self, asker: Asker, headers: Mapping[str, str], method: str, path: str) -> Denied | None:
         """Why the request is denied, or None. headers: names in lower case."""
@@ -98,7 +109,7 @@ class Access:
             return kept
         body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
         try:
-            status = (await self._client.create(TOKEN_REVIEWS, body)).get("status") or {}
+            status = await self._review(TOKEN_REVIEWS, body)
         except ApiError:
             return None
         if not status.get("authenticated"):
@@ -106,7 +117,8 @@ class Access:
         user = status.get("user") or {}
         extra = tuple((name, tuple(values)) for name, values in sorted((user.get("extra") or {}).items()))
         asker = Asker(user.get("username", ""), tuple(user.get("groups") or ()), user.get("uid") or "", extra)
-        self._keep(key, TOKEN_SECONDS, asker)
+        if self._clock() >= self._caches_tokens_from:
+            self._keep(key, TOKEN_SECONDS, asker)
         return asker
 
     async def _may(self, asker: Asker, verb: str, subresource: str) -> bool:
@@ -128,10 +140,14 @@ class Access:
             "resourceAttributes": attributes,
         }
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
-        status = (await self._client.create(ACCESS_REVIEWS, body)).get("status") or {}
+        status = await self._review(ACCESS_REVIEWS, body)
         allowed = bool(status.get("allowed"))
         self._keep(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
         return allowed
+
+    async def _review(self, resource: Resource, body: dict[str, Any]) -> Mapping[str, Any]:
+        async with self._reviews:
+            return (await self._client.create(resource, body)).get("status") or {}
 
     def _keeps(self, key: Any) -> Any:
         until, answer = self._kept.get(key, (0.0, None))

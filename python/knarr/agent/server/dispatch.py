@@ -7,13 +7,15 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from knarr.kits.response_stream import pump
+from knarr.kits.response_stream import CLIENT_CHECK_SECONDS, pump
+from knarr.kits.shares import TENANT
 from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
 from ..config import AgentConfig
 from ..errors import AgentError
 from .access import Access, Asker
 from .handlers import Chunks, Handlers, Upgrade, Whole
+from .shares import StreamShares, pod_namespace, tenant_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 CERTIFICATE_CHECK_SECONDS = 10.0
+_TEXT = "text/plain; charset=utf-8"
 
 
 class Bridge:
@@ -33,29 +36,53 @@ class Bridge:
         self._handlers, self._access = handlers, access
         self._loop = asyncio.get_running_loop()
         self._tasks = TaskSet("node-server")
+        self._streams = StreamShares()
 
     def call(self, call: Any) -> None:
         self._loop.call_soon_threadsafe(self._begin, call)
 
     def _begin(self, call: Any) -> None:
-        self._tasks.spawn(self._answer(call), call.request.path)
+        if not call.closed:
+            self._tasks.spawn(self._serve(call), call.request.path)
 
-    async def _answer(self, call: Any) -> None:
+    async def _serve(self, call: Any) -> None:
+        answer, handling = None, asyncio.ensure_future(self._handle(call))
+        try:
+            while not (await asyncio.wait((handling,), timeout=CLIENT_CHECK_SECONDS))[0]:
+                if call.closed:
+                    return
+            answer = handling.result()
+            await self._send(call, answer)
+        except Exception:
+            if answer is None:  # the failed task keeps the call, so its client would wait
+                call.respond(500, _TEXT, b"Internal Server Error\n")
+            raise
+        finally:
+            handling.cancel()
+            if not isinstance(answer, Upgrade):  # a session goes on in the core, which closes its call
+                self._streams.release(call)
+
+    async def _handle(self, call: Any) -> Whole | Chunks | Upgrade:
         request = call.request
         query: dict[str, list[str]] = {}
         for name, value in request.query:
             query.setdefault(name, []).append(value)
         asker = Asker(request.user.name, tuple(request.user.groups))
         if (denied := await self._access.check(asker, request.headers, request.method, request.path)) is not None:
-            call.respond(denied.code, "text/plain; charset=utf-8", denied.message.encode())
-            return
-        answer = await self._handlers.handle(request.method, request.path, query)
+            return Whole(denied.code, _TEXT, denied.message.encode())
+        if (namespace := pod_namespace(request.path)) and not self._streams.admit(namespace, call):
+            return Whole(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
+        TENANT.set(tenant_of(request.path, request.query))
+        return await self._handlers.handle(request.method, request.path, query)
+
+    async def _send(self, call: Any, answer: Whole | Chunks | Upgrade) -> None:
         match answer:
             case Whole(code, content_type, body):
                 call.respond(code, content_type, body)
             case Upgrade(url):
                 call.proxy(url)
             case Chunks(content_type, _):
+                TENANT.set(tenant_of(call.request.path, call.request.query))
                 call.begin(200, content_type)
                 try:
                     await pump(call, answer.chunks)
@@ -80,7 +107,7 @@ class NodeApi:
     """The HTTPS server of the node, where the configuration asks for one."""
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
-        self._config, self._bridge = config, Bridge(handlers, access)
+        self._config, self._access, self._bridge = config, access, Bridge(handlers, access)
         self._server: NodeServer | None = None
         self._tasks = TaskSet("node-certificate")
 
@@ -104,11 +131,13 @@ class NodeApi:
 
     def reload(self) -> None:
         """Use the certificate and the clients' CA that the files have now. Raises OSError, ValueError."""
+        self._access.forget_tokens()
         if self._server is not None:
             self._server.reload_certificate()
 
     def revoke(self, host: str, valid_from: int) -> None:
         """Reject the certificates of a host that joined before that time."""
+        self._access.forget_tokens()
         if self._server is not None:
             self._server.revoke(host, valid_from)
 

@@ -24,6 +24,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Protocol
+from weakref import WeakValueDictionary
 
 from knarr.client import ApiError
 from knarr.kits import prometheus
@@ -41,7 +42,7 @@ from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sand
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
 from .access import segments
-from .logs import LogOptions, read
+from .logs import LogOptions, Readers, read
 from .metrics import NodeUsage, PodUsage
 
 log = logging.getLogger(__name__)
@@ -107,6 +108,7 @@ class Handlers:
         self._volumes = volumes
         self._started = time.time()
         self._health_checks = 0
+        self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
         self.configz: Mapping[str, Any] = {}
         self.sandbox_image = "sandbox"  # a runtime that knarr did not start chooses its own
         self.cgroups: Cgroups | None = None
@@ -268,7 +270,8 @@ class Handlers:
         path = log_path(self._facts(), view.pod, container)
         if not path.exists():
             raise LookupError(f"failed to open log file: {path.name}: no such file or directory")
-        return Chunks("text/plain", read(path, options, running))
+        readers = self._readers.setdefault(view.pod["metadata"]["namespace"], Readers())
+        return Chunks("text/plain", read(path, options, running, readers))
 
     async def _stream(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
         container = self._container(view, name)

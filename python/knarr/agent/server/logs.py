@@ -24,13 +24,15 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
-from ..volumes import in_disk_thread
+from ..volumes.disk_queue import DiskQueue
 
 log = logging.getLogger(__name__)
 
 BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
 """How often a followed file is checked, with a stat(2)."""
+CHECKS_PER_SECOND_MAX = 500
+"""Of all followed files of a namespace."""
 SETTLE_SECONDS = 2.0
 """containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
 _FRACTION_DIGITS = 9
@@ -180,21 +182,32 @@ class _Cut:
         return bytes(out)
 
 
-async def read(path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]]) -> AsyncIterator[bytes]:
+class Readers:
+    """The open logs of one namespace. They share one thread, and the more they are, the less often each is checked."""
+
+    def __init__(self) -> None:
+        self.disk = DiskQueue()
+        self.count = 0
+
+
+async def read(
+    path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
+) -> AsyncIterator[bytes]:
     """The chunks of the response. running(): whether the container is still writing. Raises FileNotFoundError."""
-    cut = _Cut(options)
+    cut, readers = _Cut(options), readers or Readers()
     file: BinaryIO = path.open("rb")
+    readers.count += 1
     try:
         # without follow, the response is the log at the time of the request; later lines are not included
         whole = os.fstat(file.fileno()).st_size
         if options.tail is not None:
-            file.seek(await in_disk_thread(partial(tail_offset, file, options.tail, whole)))
+            file.seek(await readers.disk.run(partial(tail_offset, file, options.tail, whole)))
         idle = 0
         while True:
             # Check this before reading, so that everything written before the container ended is still read.
             alive = await running() if options.follow and idle % 10 == 0 else options.follow
             left = (os.fstat(file.fileno()).st_size if options.follow else whole) - file.tell()
-            chunk = await in_disk_thread(partial(cut.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
+            chunk = await readers.disk.run(partial(cut.read, file, min(BLOCK_BYTES, left))) if left > 0 else None
             if chunk is not None:
                 idle = 0
                 if chunk:
@@ -210,8 +223,9 @@ async def read(path: Path, options: LogOptions, running: Callable[[], Awaitable[
                 file.close()
                 file, cut.rest = replaced, b""
                 continue
-            await asyncio.sleep(FOLLOW_SECONDS)
+            await asyncio.sleep(max(FOLLOW_SECONDS, readers.count / CHECKS_PER_SECOND_MAX))
     finally:
+        readers.count -= 1
         file.close()
 
 

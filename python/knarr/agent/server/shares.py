@@ -1,0 +1,54 @@
+"""Each namespace's share of the node's logs and sessions. The API server requests them for all users with one
+certificate, so the pod's namespace is the key."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterable
+from typing import Final, Protocol
+
+from knarr.kits.shares import FairAmounts
+
+from .access import segments
+
+NAMESPACE_STREAMS_MAX: Final = 512
+"""Four for each pod of a full node, and some more."""
+STREAMS_MAX: Final = 2048
+NAMESPACE_STREAMS_MIN: Final = 16
+"""A namespace gets these even if the node has reached its limit."""
+_POD_PATHS: Final = ("containerLogs", "exec", "attach", "portForward")
+
+
+class Stream(Hashable, Protocol):
+    @property
+    def closed(self) -> bool: ...
+
+
+def pod_namespace(path: str) -> str:
+    """Empty for a path that is not about one pod."""
+    parts = segments(path)
+    return parts[1] if len(parts) > 1 and parts[0] in _POD_PATHS else ""
+
+
+def tenant_of(path: str, query: Iterable[tuple[str, str]]) -> str:
+    """Whose share of the agent's threads and calls a request takes. Searches without a namespace have one together."""
+    if segments(path) == ["logSearch"]:
+        return dict(query).get("namespace") or "*"
+    return pod_namespace(path)
+
+
+class StreamShares:
+    def __init__(self) -> None:
+        self._amounts = FairAmounts(STREAMS_MAX, NAMESPACE_STREAMS_MAX, NAMESPACE_STREAMS_MIN)
+        self._namespaces: dict[Stream, str] = {}
+
+    def admit(self, namespace: str, stream: Stream) -> bool:
+        """Count a stream until it is closed or released, if it fits."""
+        for ended in [each for each in self._namespaces if each.closed]:
+            self.release(ended)
+        if fits := self._amounts.request(namespace, stream, 1):
+            self._namespaces[stream] = namespace
+        return fits
+
+    def release(self, stream: Stream) -> None:
+        if (namespace := self._namespaces.pop(stream, None)) is not None:
+            self._amounts.set(namespace, stream, 0)
