@@ -11,6 +11,7 @@ import pytest
 from knarr.agent.images.pull import ImageError, Images
 from knarr.agent.images.pull_secrets import credentials
 from knarr.agent.runtime import Image, Runtime, RuntimeCallError
+from knarr.kits.shares import TENANT
 
 IMAGE = "reg.example/private:1"
 
@@ -90,6 +91,29 @@ def test_malformed_pull_secrets_do_not_hide_a_good_one() -> None:
     entries = [5, {"auth": "x"}, {"auth": 5}, {"username": ["u"]}, {"auth": "dTpwcA"}]
     documents = [[], {"auths": []}, *({"auths": {"reg.example": entry}} for entry in entries)]
     assert credentials(IMAGE, [secret_with(each) for each in documents]) == [{"username": "u", "password": "pp"}]
+
+
+async def test_stalled_pulls_hold_up_only_their_own_namespace():
+    registry, stalled = Registry(), []
+
+    async def pull_image(reference, *_):
+        if TENANT.get() == "noisy":
+            stalled.append(reference)
+            await asyncio.Event().wait()
+        return "sha256:1"
+
+    async def pull(namespace, number):
+        TENANT.set(namespace)
+        return await images.ensure(f"{namespace}-{number}", {"image": f"web:{number}"}, None, [], lambda *_: None)
+
+    registry.pull_image = pull_image
+    images = Images(registry)
+    noisy = [asyncio.create_task(pull("noisy", number)) for number in range(100)]
+    assert await asyncio.create_task(pull("other", 99)) == ("sha256:1", None)
+    assert len(stalled) == 16
+    for task in noisy:
+        task.cancel()
+    await asyncio.wait(noisy)
 
 
 async def test_a_pull_is_cancelled_when_its_last_pod_is_gone():

@@ -1,5 +1,4 @@
-"""Pulls images: pull policies, back-off, and credentials from pull secrets. Each image is pulled only once at a
-time.
+"""Pulls images: pull policies, back-off, and credentials from pull secrets.
 
 Source: Kubernetes 1.34, pkg/kubelet/images/image_manager.go.
 """
@@ -9,10 +8,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from knarr.kits.references import is_reference
+from knarr.kits.shares import TENANT, FairSlots
 
 from ..pods.observed import CrashBackoff
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec
@@ -20,6 +21,7 @@ from .pull_secrets import TooManyLogins, credentials, registry_of
 from .registries import Registries
 
 BACKOFF_FIRST, BACKOFF_LAST = 10.0, 300.0
+PULLS_MAX, NAMESPACE_PULLS_MAX = 64, 16
 SHOW_ERROR_SECONDS = 3.0
 """How long ErrImagePull is shown before it becomes ImagePullBackOff."""
 
@@ -59,8 +61,8 @@ def default_policy(image: str) -> str:
         return "IfNotPresent"
 
 
-PullKey = tuple[str, tuple[tuple[str, str], ...]]
-"""(image, (user, password) of each login, in the order in which they are tried)"""
+PullKey = tuple[str, str, tuple[tuple[str, str], ...]]
+"""(namespace, image, (user, password) of each login, in the order in which they are tried)"""
 
 
 @dataclass
@@ -76,14 +78,15 @@ class _Failure:
 
 
 class Images:
-    """Shared by all pods of the node. Concurrent pulls of an image with the same logins are combined; the back-off is
-    per pod and image."""
+    """Shared by all pods of the node. A namespace's concurrent pulls of an image with the same logins are combined;
+    the back-off is per pod and image."""
 
     def __init__(
         self, runtime: Runtime, clock: Callable[[], float] = time.time, registries: Registries | None = None
     ) -> None:
         self._runtime, self._clock, self._registries = runtime, clock, registries
         self._pulls: dict[PullKey, _Pull] = {}
+        self._slots = FairSlots(PULLS_MAX, NAMESPACE_PULLS_MAX)
         self._failed: dict[tuple[str, str], _Failure] = {}
 
     def forget(self, uid: str) -> None:
@@ -161,7 +164,7 @@ class Images:
 
     async def _join(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
         """Start a pull, or wait for the same one. It is cancelled when the last pod stops waiting."""
-        key = (reference, tuple((login["username"], login["password"]) for login in logins))
+        key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login in logins))
         if (pull := self._pulls.get(key)) is None:
             pull = self._pulls[key] = _Pull(asyncio.create_task(self._try(reference, logins, sandbox)))
         pull.waiters += 1
@@ -174,12 +177,9 @@ class Images:
                 pull.task.cancel()
 
     async def _try(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
-        last: RuntimeCallError | None = None
-        for login in logins:
-            try:
-                return await self._runtime.pull_image(reference, login, sandbox)
-            except RuntimeCallError as error:
-                last = error
-        if last is not None:
-            raise last
-        return await self._runtime.pull_image(reference, None, sandbox)
+        """Raises the error of the last login."""
+        async with self._slots.hold():
+            for login in logins[:-1]:
+                with suppress(RuntimeCallError):
+                    return await self._runtime.pull_image(reference, login, sandbox)
+            return await self._runtime.pull_image(reference, logins[-1] if logins else None, sandbox)
