@@ -13,7 +13,7 @@ import asyncio
 import logging
 import time
 from collections import OrderedDict
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final, Literal, NamedTuple
 
 from knarr.client.errors import NotFound
@@ -29,7 +29,7 @@ _REFILL: Final = 300.0  # seconds until one more event is allowed
 _SIMILAR_MAX: Final = 10
 _SIMILAR_WINDOW: Final = 600.0  # seconds
 _CACHE: Final = 4096  # entries of each table
-_DUE_MAX: Final = 1000  # events waiting to be sent; further ones are dropped, because events are only informative
+_DUE_MAX: Final = 1000  # events waiting to be sent; beyond it, the namespace with the most loses its newest
 _COMBINED: Final = "(combined from similar events): "
 _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
@@ -75,7 +75,8 @@ class Correlator:
         last, messages = self._similar.get(kind, (now, set()))
         if now - last > _SIMILAR_WINDOW:
             messages = set()
-        messages.add(message)
+        if len(messages) < _SIMILAR_MAX:
+            messages.add(message)
         _keep(self._similar, kind, (now, messages))
         tokens, at = self._buckets.get(subject, (float(_BURST), now))
         tokens = min(float(_BURST), tokens + (now - at) / _REFILL)
@@ -97,27 +98,37 @@ class Recorder:
         self._correlator = Correlator()
         self._sent: OrderedDict[tuple[str, ...], _Sent] = OrderedDict()
         self._names = 0  # distinguishes the names of events that are created in the same nanosecond
-        self._due: dict[tuple[str, ...], _Due] = {}
+        self._due: dict[str, dict[tuple[str, ...], _Due]] = {}  # by namespace
+        self._due_count = 0
         self._woken = asyncio.Event()
         self.dropped = 0
 
     def record(self, event: Event) -> None:
         judged = self._correlator.judge(event, time.monotonic())
-        if judged is None or len(self._due) >= _DUE_MAX:
+        if judged is None:
             self.dropped += 1
             return
         key, message = judged
         now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
-        before = self._due.get(key)
+        due = self._due.setdefault(event.regarding.get("namespace", ""), {})
+        before = due.get(key)
         first, times = (before.at[0], before.times) if before is not None else (now, 0)
-        self._due[key] = _Due(event, message, times + 1, (first, now))
+        due[key] = _Due(replace(event, message=message), message, times + 1, (first, now))
+        self._due_count += before is None
+        if self._due_count > _DUE_MAX:
+            namespace, longest = max(self._due.items(), key=lambda item: len(item[1]))
+            self.dropped += longest.popitem()[1].times
+            self._due_count -= 1
+            if not longest:
+                del self._due[namespace]
         self._woken.set()
 
     async def run(self) -> None:
         while True:
             await self._woken.wait()
             self._woken.clear()
-            due, self._due = self._due, {}
+            due = {key: each for group in sorted(self._due.values(), key=len) for key, each in group.items()}
+            self._due, self._due_count = {}, 0
             expired = await self._send(due)
             if expired:  # an hour after the last one, a new event is created
                 await self._send(expired)
