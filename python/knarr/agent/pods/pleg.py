@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Protocol
 
-from knarr.kits.tasks import Backoff, report_failure, report_healthy
+from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
 
 from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
@@ -57,6 +57,8 @@ class Pleg:
         self._events = False
         self._unknown: dict[str, None] = {}
         self._missed = False
+        self._checks = TaskSet("runtime-events")
+        self._checking: dict[str, bool] = {}  # by id: whether another event has come since the check began
 
     async def snapshot(self) -> dict[str, tuple[list[Sandbox], list[Container]]]:
         """All sandboxes and containers of this node, by pod uid, with all fields. Raises RuntimeCallError."""
@@ -81,13 +83,22 @@ class Pleg:
 
     async def run_events(self) -> None:
         """Receive the runtime's events forever. If it has none, `run_lists` does all the work."""
+        try:
+            await self._receive_events()
+        finally:
+            await self._checks.close()
+            self._checking.clear()
+
+    async def _receive_events(self) -> None:
         backoff = Backoff(0.2, 5.0)
         while True:
             try:
                 self._events = True
                 async for container_id in self._runtime.events():
                     backoff.reset()
-                    await self._ended(container_id)
+                    if container_id not in self._checking:
+                        self._checks.spawn(self._check(container_id), container_id)
+                    self._checking[container_id] = True
                 return
             except RuntimeCallError as error:
                 # Until the next complete list, `run_lists` lists every second, because events may have been missed.
@@ -95,6 +106,15 @@ class Pleg:
             finally:
                 self._events, self._missed = False, True
             await asyncio.sleep(backoff.next())
+
+    async def _check(self, container_id: str) -> None:
+        """In a task of its own: it takes seconds if only a child process has run out of memory."""
+        try:
+            while self._checking[container_id]:
+                self._checking[container_id] = False
+                await self._ended(container_id)
+        finally:
+            del self._checking[container_id]
 
     async def _ended(self, container_id: str) -> None:
         for worker in list(self._workers().values()):
@@ -180,7 +200,12 @@ class Pleg:
             if uid not in before or (worker.sandboxes, worker.containers) != before[uid]:
                 # It changed during the list, so both states are outdated; the next list will tell.
                 continue
-            await self._compare(worker, sandboxes.get(uid, {}), containers.get(uid, {}))
+            try:
+                await self._compare(worker, sandboxes.get(uid, {}), containers.get(uid, {}))
+            except RuntimeCallError as error:
+                if not error.not_found:
+                    raise
+                self._missed = True  # it was removed during the list, which goes on for the other pods
         for uid in sandboxes.keys() - workers.keys() - before.keys():
             self._orphan(uid, list(sandboxes[uid].values()))
 
