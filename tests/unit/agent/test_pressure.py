@@ -125,3 +125,9 @@ def test_an_annotation_does_not_protect_a_pod_from_eviction(annotation: str) -> 
     claiming = pod("p")
     claiming["metadata"]["annotations"] = {annotation: "file"}
     assert not pressure.is_critical(claiming)
+
+
+def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priority() -> None:
+    many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
+    other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)
+    assert pressure.rank(pressure.PIDS, [other, *many]) == [*many, other]

@@ -21,6 +21,7 @@ from ..config import AgentConfig
 from ..errors import AgentError
 from .pressure import MEMORY, THRESHOLDS, binary, needed
 
+PID_LIMITS = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
 HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
 
 
@@ -49,7 +50,7 @@ def measure(folder: Path) -> Machine:
         disk=disk.f_blocks * disk.f_frsize,
         disk_available=disk.f_bavail * disk.f_frsize,
         pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
-        pids_max=int(Path("/proc/sys/kernel/pid_max").read_text()),
+        pids_max=min(int(path.read_text()) for path in PID_LIMITS if path.exists()),
         memory_rss=int(meminfo["AnonPages"].split()[0]) << 10,
     )
 

@@ -7,6 +7,7 @@ pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -90,18 +91,27 @@ class Usage:
     processes: int = 0
 
     @property
+    def namespace(self) -> str:
+        return str(self.pod["metadata"].get("namespace", ""))
+
+    @property
     def total_disk(self) -> int:
         return sum(self.disk.values()) + self.volumes
 
 
 def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
-    are not counted per pod: disk usage stands for them."""
+    are not counted per pod: disk usage stands for them. Nobody requests process ids: a namespace that has most of
+    them counts as above its requests."""
+    pods = list(pods)
+    processes: Counter[str] = Counter()
+    for each in pods:
+        processes[each.namespace] += each.processes
 
     def order(usage: Usage) -> tuple[bool, int, int]:
         priority = usage.pod["spec"].get("priority") or 0
         if signal == PIDS:
-            return False, priority, -usage.processes
+            return processes[usage.namespace] <= processes.total() / 2, priority, -usage.processes
         name = "memory" if signal == MEMORY else "ephemeral-storage"
         used = sum(usage.memory.values()) if signal == MEMORY else usage.total_disk
         over = used - pod_total(usage.pod["spec"], "requests")[name]
