@@ -37,7 +37,7 @@ from .node.machine import check_reserved, unreserved
 from .node.pressure import THRESHOLDS, refusal
 from .node.qos_cgroups import QosGroups
 from .node.status import NODES, STATUS_TASK, NodeStatus
-from .node.teardown import end_sandboxes
+from .node.teardown import end_sandboxes, pods_on_disk
 from .node.used_ports import UsedPorts
 from .node.volume_report import VolumeReport
 from .pods.admission import admit
@@ -52,6 +52,7 @@ from .pods.shared import Shared
 from .pods.status import Host
 from .pods.status_reporter import PODS
 from .pods.worker import PodWorker
+from .pools import USER_AGENT, FairClient, Pools
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from .runtime.measured import measured
 from .server import node_metrics
@@ -71,7 +72,6 @@ ROTATE_SECONDS = 10.0
 FACTS_SECONDS = 10.0
 SLOW_SECONDS = 15.0
 """After this long, the agent says what its start is waiting for."""
-USER_AGENT = "knarr-agent"
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ class Agent:
         self.config = config
         self._connection = connection
         self._tasks = TaskSet("agent")
-        self._client = HttpClient(connection, user_agent=USER_AGENT)
+        self._client = FairClient(connection, share=64)
         self._watch_client = HttpClient(connection, user_agent=USER_AGENT)
         self._clients = [self._client, self._watch_client]
         self._containerd: Containerd | None = None
@@ -141,7 +141,8 @@ class Agent:
         await self.logs.open()
         info = await self.runtime.info()
         host = Host((config.node_ip,), info.name)
-        self.objects = Objects(lambda: HttpClient(self._connection, user_agent=USER_AGENT), self._object_changed)
+        pools = Pools(self.node.machine.memory, config.max_pods)
+        self.objects = Objects(FairClient(self._connection, share=8), self._object_changed, pools)
         self.tokens = Tokens(self._client)
         real = config.real
         self._cgroups, self._cgroup_driver = Cgroups.detect() if real else None, info.cgroup_driver
@@ -169,6 +170,7 @@ class Agent:
             logs=self.logs,
             mounts=real,
             csi=self.csi,
+            pools=pools,
         )
         self.keeper = Housekeeper(
             self.runtime,
@@ -236,7 +238,7 @@ class Agent:
         supervise("service-watch", self._service_informer.run)
         await self._wait_for("the API server to register the node", self._registering)
         await self._wait_for("the API server to accept the node's status", self.node.begin())
-        supervise("node-lease", self.node.run_lease, critical=False)  # an expired Lease speaks for itself
+        supervise("node-lease", partial(self.node.heartbeat.run, self._connection), critical=False)
         supervise(STATUS_TASK, self.node.run_status)
         supervise("events", self.recorder.run, critical=False)
         supervise("runtime-events", self._pleg.run_events, critical=False)  # the lists take over
@@ -315,14 +317,17 @@ class Agent:
 
         if config.cri_endpoint:
             await wait_for_cri(config.cri_endpoint)
-            return CriRuntime(config.cri_endpoint)
+            return CriRuntime(config.cri_endpoint, self._pod_uids)
         try:
             await asyncio.to_thread(netns.share)
         except OSError as error:
             log.warning("could not share the folder of network namespaces with `ip netns`: error=%s", error)
         self._containerd = Containerd(config)
         await self._containerd.start()
-        return CriRuntime(self._containerd.endpoint)
+        return CriRuntime(self._containerd.endpoint, self._pod_uids)
+
+    def _pod_uids(self) -> set[str]:
+        return self.workers.keys() | pods_on_disk(self.config)
 
     def _create_network(self) -> Networking | None:
         """Before the first worker, because no container may start ahead of its policies."""
@@ -520,7 +525,7 @@ class Agent:
         for uid, (sandboxes, _) in self._found.items():
             self._orphan(uid, sandboxes)
         self._found = {uid: found for uid, found in self._found.items() if uid in self._unadmitted}
-        for uid in {*(folder.name for folder in self.config.pods_dir.iterdir()), *self.logs.pod_directories()}:
+        for uid in pods_on_disk(self.config):
             known = any(uid in each for each in (self.workers, self._ending, self._unadmitted))
             if not known and not self.node.shutting_down:  # during a shutdown, pods get no worker
                 await self._remove_folder(uid)

@@ -11,6 +11,7 @@ from knarr.kits.memory import release_memory
 
 from .agent import Agent, CompanionTask
 from .config import SHUTDOWN_SIGNAL, AgentConfig
+from .pools import threads
 
 RELEASE_SECONDS = 10.0
 
@@ -24,6 +25,7 @@ async def serve(
     """Until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError when the node cannot be brought up."""
     stop, host_down = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
+    loop.set_default_executor(threads(16, "agent"))
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     loop.add_signal_handler(SHUTDOWN_SIGNAL, host_down.set if config.real else stop.set)

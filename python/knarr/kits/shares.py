@@ -109,7 +109,7 @@ class FairThreads(ThreadPoolExecutor):
             if result.set_running_or_notify_cancel():
                 try:
                     result.set_result(work())
-                except BaseException as error:
+                except BaseException as error:  # noqa: BLE001 - the caller gets it
                     result.set_exception(error)
             with self._queues_lock:
                 self._queues.finish(tenant)

@@ -303,7 +303,7 @@ def test_subpaths_stay_inside() -> None:
     subject = make(container)
 
     def of(**mount: str) -> str:
-        return subpath(subject, container, {"name": "v", **mount}, Sources())
+        return subpath({"name": "v", **mount}, lambda: environment(subject, container, Sources()))
 
     assert (of(), of(subPath="x/y"), of(subPathExpr="$(POD)/b")) == ("", "x/y", "a/b")
     for bad in ({"subPath": "/x"}, {"subPath": "a/../../b"}, {"subPathExpr": "$(NOPE)"}):

@@ -281,7 +281,7 @@ async def test_a_late_response_does_not_replace_a_newer_node(tmp_path: Path, mon
             response = await patch(*arguments, **options)
             there = node.api.get("nodes", NODE) or {}
             node.api.put("nodes", {**there, "metadata": {**there["metadata"], "labels": {"disk": "fast"}}})
-            await node.api.until(lambda: status.node["metadata"]["labels"] == {"disk": "fast"})
+            await until(lambda: status.node["metadata"]["labels"] == {"disk": "fast"})
             return response
 
         monkeypatch.setattr(node.agent._client, "patch", overtaken)

@@ -13,6 +13,7 @@ from knarr.agent.pods.env import ConfigError
 from knarr.agent.pods.isolation import RECURSIVE_MOUNTS, Support, enforce, thermal_paths
 from knarr.agent.pods.podspec import NodeFacts, container_spec
 from knarr.agent.pods.security import APPARMOR_ANNOTATION
+from knarr.agent.pools import Pools
 from knarr.agent.runtime import ContainerSpec, Image, Mount, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.cri import container_config
 
@@ -84,7 +85,7 @@ async def test_a_name_conflict_removes_only_the_pods_own_container() -> None:
     runtime = AsyncMock()
     runtime.create_container.side_effect = [RuntimeCallError('name "c" is reserved for "foreign"'), "new"]
     runtime.containers.return_value = [Mock(id="previous", attempt=0), Mock(id="lost", attempt=1)]
-    starter = ContainerStarter(runtime, Mock(), Mock())
+    starter = ContainerStarter(runtime, Mock(), Mock(), Pools())
     assert await starter._create("s", ContainerSpec("c", 1, "i"), SandboxSpec("p", "n", "u", 0)) == "new"
     runtime.remove_container.assert_awaited_once_with("lost")
 

@@ -23,6 +23,7 @@ from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection, 
 from knarr.agent.pods.podspec import NodeFacts, every_container
 from knarr.agent.pods.resources import container_limits, pod_limits
 from knarr.agent.pods.status import RESIZE, Host, is_own, pod_status
+from knarr.agent.pools import Pools
 from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.runtime.cri import container_config, sandbox_config
 from knarr.agent.runtime.hollow import HollowRuntime
@@ -201,7 +202,7 @@ async def start(name, directory, kernel):
     if "sandbox" not in expected:
         return
     runtime = RecordingRuntime()
-    starter = ContainerStarter(runtime, Images(runtime), volumes)
+    starter = ContainerStarter(runtime, Images(runtime), volumes, Pools())
     starter.prepare_pod(pod, facts)
     box = starter.box(pod, facts, 0)
     yield "sandbox request", expected["sandbox"]["request"], constant(as_json(sandbox_config(box)))
@@ -213,7 +214,7 @@ async def start(name, directory, kernel):
             continue  # it is removed or never ran, its turn has not come, or containerd rejected it
         restarts = entry["restartCount"]
         try:
-            await starter.start(pod, container, sandbox, restarts, restarts, facts, (), lambda *_: None)
+            await starter.start(pod, container, sandbox, restarts, restarts, facts, lambda *_: None)
         except StartFailed as failed:
             path = f"status containerStatuses {container['name']} state waiting"
             yield path, waiting, {"reason": failed.reason, "message": failed.message}

@@ -55,7 +55,8 @@ async def test_the_successes_that_a_threshold_counts_are_a_period_apart(monkeypa
     sleep = asyncio.sleep
 
     async def skip(seconds: float) -> None:
-        pauses.append(seconds)
+        if seconds:
+            pauses.append(seconds)
         await sleep(0)
 
     monkeypatch.setattr(asyncio, "sleep", skip)

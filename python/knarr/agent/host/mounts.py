@@ -68,6 +68,14 @@ def has_selinux_labels(path: Path) -> bool:
     return any(row[0] == number and "seclabel" in row[-1].split(",") for row in mount_table())
 
 
+def is_mount_point(path: Path) -> bool:
+    """Like `is_mounted`, but it opens the path instead of reading the whole mount table. Raises OSError."""
+    try:
+        return mount_id(path) != mount_id(path.parent)
+    except FileNotFoundError:
+        return False
+
+
 def is_mounted(path: Path) -> bool:
     """Unlike `Path.is_mount`, this sees bind mounts and does not touch a file system whose server may be gone."""
     return str(path.parent.resolve() / path.name) in mount_points(path.parent)

@@ -11,11 +11,14 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
+from typing import Any
 
-from knarr.kits.tasks import report_healthy
+from knarr.kits.shares import TENANT
+from knarr.kits.tasks import TaskSet, report_healthy
 from knarr.kits.tree import disk_usage
 
 from .. import metrics
@@ -26,6 +29,7 @@ from ..images.garbage_collection import Record
 from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
+from ..volumes.disk_queue import SCANNERS, in_disk_thread
 from . import pressure
 from .machine import Machine, measure
 from .pressure import Seen, Usage
@@ -33,6 +37,8 @@ from .pressure import Seen, Usage
 log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 10.0
+SCAN_WAIT_SECONDS = 2.0
+"""A pod decides how many files it has. Scans that take longer go on beside the next rounds."""
 COLLECT_SECONDS = 300.0
 
 
@@ -65,16 +71,22 @@ class Housekeeper:
         self._cgroups, self._data_dir, self._thresholds = cgroups, data_dir, thresholds
         self._kept, self._changed = kept, changed
         self._images: dict[str, Record] = {}
+        self._tasks = TaskSet("eviction")
+        self._scans: dict[str, asyncio.Task[bool | None]] = {}
         self._collected = -math.inf
         self.pressures = pressure.Pressures()
         for signal in (*thresholds, pressure.POD_LIMIT, pressure.CONTAINER_LIMIT, pressure.EMPTY_DIR_LIMIT):
             metrics.EVICTIONS.start(signal)
 
     async def run(self) -> None:
-        while True:
-            await self.look()
-            report_healthy()
-            await asyncio.sleep(LOOK_SECONDS)
+        try:
+            while True:
+                await self.look()
+                report_healthy()
+                await asyncio.sleep(LOOK_SECONDS)
+        finally:
+            await self._tasks.close()
+            self._scans.clear()
 
     async def look(self) -> None:
         """One round: measure, update the conditions, and free resources that are short."""
@@ -89,13 +101,31 @@ class Housekeeper:
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
         limited = [w for w in running if pressure.limits_disk(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
-        gone = False
-        for worker in limited:
-            if why := pressure.over_limit(await asyncio.to_thread(self._usage, worker, stats)):
-                worker.evict(*why)
-                gone = True
-        if signals and not gone:
-            await self._reclaim(signals[0], seen, running, stats)
+        on_disk = [signal for signal in signals if pressure.condition(signal) == pressure.DISK_PRESSURE]
+        if urgent := [signal for signal in signals if signal not in on_disk]:
+            await self._reclaim(urgent[0], seen, running, stats)
+        has_evicted = await self._scan({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
+        if on_disk and not urgent and not has_evicted:
+            await self._scan({"node": partial(self._reclaim, on_disk[0], seen, running, stats)})
+
+    async def _scan(self, jobs: Mapping[str, Callable[[], Coroutine[Any, Any, bool | None]]]) -> bool:
+        """Start the jobs that are not still running, and wait a while. Returns whether one has returned True."""
+        started = {name: self._tasks.spawn(job(), name) for name, job in jobs.items() if name not in self._scans}
+        self._scans |= started
+        if started:
+            await asyncio.wait(started.values(), timeout=SCAN_WAIT_SECONDS)
+        return True in [self._scans.pop(name).result() for name, task in list(self._scans.items()) if task.done()]
+
+    async def _enforce_limits(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> bool:
+        """Returns whether the pod was evicted."""
+        if why := pressure.over_limit(await self._scan_pod(worker, stats)):
+            worker.evict(*why)
+        return why is not None and not pressure.is_critical(worker.pod)
+
+    async def _scan_pod(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
+        """Needs a task of its own, which then works for the pod's namespace."""
+        TENANT.set(worker.pod["metadata"]["namespace"])
+        return await in_disk_thread(partial(self._disk_usage, worker, stats), SCANNERS)
 
     async def _measure(self) -> dict[str, Seen]:
         machine: Machine = measure(self._data_dir)
@@ -128,7 +158,9 @@ class Housekeeper:
                 await worker.remove_dead()
             if await self._collect(math.inf) and not pressure.met(self._thresholds, await self._measure()):
                 return
-        usages = [await asyncio.to_thread(self._usage, worker, stats) for worker in running]
+            usages = await asyncio.gather(*(self._scan_pod(worker, stats) for worker in running))
+        else:
+            usages = [self._usage(worker, stats) for worker in running]
         by_pod = {id(usage.pod): worker for usage, worker in zip(usages, running, strict=True)}
         for usage in pressure.rank(signal, usages):
             if not pressure.is_critical(usage.pod):
@@ -138,12 +170,16 @@ class Housekeeper:
         log.warning("no pod to evict: resource=%s", name)
 
     def _usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
+        """Of memory and process ids."""
+        memory = {c.name: stats[c.id].working_set for c in worker.containers.values() if c.id in stats}
+        processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
+        return Usage(worker.pod, memory, processes=processes)
+
+    def _disk_usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
         facts, pod = self._facts(), worker.pod
-        memory: dict[str, int] = {}
         disk: dict[str, int] = {}
         for container in list(worker.containers.values()):
             if (used := stats.get(container.id)) is not None:
-                memory[container.name] = used.working_set
                 logs = disk_usage(log_dir(facts, pod) / container.name)
                 disk[container.name] = used.writable + logs
         folder = pod_dir(facts, pod) / "volumes" / "kubernetes.io~empty-dir"
@@ -157,8 +193,7 @@ class Housekeeper:
         volumes += disk_usage(pod_dir(facts, pod) / "containers")
         with suppress(FileNotFoundError):
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
-        processes = self._cgroups.processes(cgroup(pod, facts)) if self._cgroups is not None else 0
-        return Usage(pod, memory, disk, volumes, processes)
+        return Usage(pod, disk=disk, volumes=volumes)
 
     async def _collect(self, wanted: float) -> bool:
         """Remove unused images to free `wanted` bytes. Returns whether any was removed."""

@@ -1,4 +1,4 @@
-"""The Node object: registration, status and Lease. `describe` and `conditions` are pure; `NodeStatus` sends the
+"""The Node object: registration and status. `describe` and `conditions` are pure; `NodeStatus` sends the
 updates.
 
 Source: Kubernetes 1.34, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.client import AlreadyExists, ApiError, Conflict, Invalid, NotFound, Resource
+from knarr.client import AlreadyExists, ApiError, Invalid, NotFound, Resource
 from knarr.client.protocol import Client
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
 from knarr.network.pod_ranges import FOLLOWS
@@ -28,6 +28,7 @@ from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import copy_error, foreign_address, is_renewed
+from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, LEASES, Heartbeat
 from .machine import Machine as Machine
 from .machine import allocatable, capacity, extended_changes, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -38,11 +39,6 @@ log = logging.getLogger(__name__)
 VOLUMES = "knarr.dev/volumes"
 """The annotation with the folder for volumes of the class `local-path`."""
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
-LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
-LEASE_NAMESPACE = "kube-node-lease"
-HOLDER_ADDRESS = "knarr.dev/address"
-"""The annotation of a Lease with the address of the host that has the name."""
-LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
 """An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""
@@ -182,12 +178,11 @@ class NodeStatus:
         self._had = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._deleted = False
         self._reported = 0.0
-        self._lease: dict[str, Any] | None = None
         self.node: dict[str, Any] = {}
         self.ready = asyncio.Event()
         self.registered = asyncio.Event()
         self.machine = measure(config.data_dir)
-        self._may_renew = asyncio.Lock()
+        self.heartbeat = Heartbeat(config, lambda: "" if self._deleted else self.node["metadata"]["uid"])
         self.displaced = asyncio.Event()
         self.displacement: AgentError | None = None
 
@@ -212,7 +207,6 @@ class NodeStatus:
         if not self._deleted:
             log.warning("the Node was deleted: name=%s; restart the agent to register it again", self._config.node_name)
         self._deleted = True
-        self._lease = None
 
     def pod_ranges(self) -> tuple[str, ...]:
         """The ranges of this node's pods: the configured one, or those of the Node."""
@@ -390,7 +384,7 @@ class NodeStatus:
             has_just_joined = is_starting and (lease["metadata"].get("annotations") or {}).get(HOLDER_ADDRESS) == own
             return "" if has_just_joined else str((lease.get("spec") or {}).get("renewTime") or "")
 
-        async with self._may_renew:
+        async with self.heartbeat.exclusively():
             if await is_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
                 self.displacement = copy_error(name, other)
                 self.displaced.set()
@@ -470,48 +464,6 @@ class NodeStatus:
             except ApiError as error:
                 log.warning("could not update the node status: error=%s", error)
                 await asyncio.sleep(STATUS_PERIOD_SECONDS)
-
-    async def run_lease(self) -> None:
-        await self.registered.wait()
-        while True:
-            if self._deleted:
-                await asyncio.sleep(LEASE_PERIOD_SECONDS)
-                continue
-            try:
-                async with self._may_renew:
-                    await self._renew()
-            except (NotFound, Conflict, AlreadyExists):
-                # Somebody else has changed it: read it again and renew immediately.
-                self._lease = None
-                await asyncio.sleep(0.2)
-                continue
-            except ApiError as error:
-                log.warning("could not renew the lease: error=%s", error)
-                await asyncio.sleep(LEASE_PERIOD_SECONDS / 5)
-                continue
-            await asyncio.sleep(LEASE_PERIOD_SECONDS)
-
-    async def _renew(self) -> None:
-        name = self._config.node_name
-        now = time.time_ns() // 1000
-        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(now // 1_000_000)) + f".{now % 1_000_000:06d}Z"
-        spec = {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": stamp}
-        owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": self.node["metadata"]["uid"]}
-        if self._lease is None:
-            try:
-                self._lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
-            except NotFound:
-                new = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
-                body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": new, "spec": spec}
-                self._lease = await self._client.create(LEASES, body, LEASE_NAMESPACE)
-                return
-        # a Lease that was created when this host joined has no owner yet
-        metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
-        if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
-            metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
-        metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
-        body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
-        self._lease = await self._client.update(LEASES, name, body, LEASE_NAMESPACE)
 
 
 def _told(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:

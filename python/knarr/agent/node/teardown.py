@@ -49,7 +49,9 @@ async def _sandboxes(config: AgentConfig) -> None:
         if not own.dir.exists():
             return
         await own.start()
-    runtime = CriRuntime(config.cri_endpoint or (own.endpoint if own is not None else ""))
+    runtime = CriRuntime(
+        config.cri_endpoint or (own.endpoint if own is not None else ""), partial(pods_on_disk, config)
+    )
     try:
         sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
         await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
@@ -118,3 +120,8 @@ def remove_folders(config: AgentConfig) -> None:
     shutil.rmtree(config.cni_dir, ignore_errors=True)
     if own.run_dir != own.dir:
         shutil.rmtree(own.run_dir, ignore_errors=True)
+
+
+def pods_on_disk(config: AgentConfig) -> set[str]:
+    """The uids of the pods with volumes or logs. The directory of the logs lasts as long as the runtime's records."""
+    return {path.name.rpartition("_")[2] for path in (*config.pods_dir.glob("*"), *config.logs_dir.glob("*_*_*"))}

@@ -20,6 +20,7 @@ from . import interrupted
 from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination
 from .hooks import HookError, run_hook
+from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection, deleting
 from .pleg import SETTLE_SECONDS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir, referenced
@@ -88,9 +89,10 @@ class PodActions:
         self._cleaned = False
         self._gone = False
         self._wanted = referenced(pod)
-        self._volumes = PodVolumes(self._context())
+        self._size = PodSize(pod)
+        self._volumes = PodVolumes(self._context(), shared.pools)
         self._reporter = Reporter(shared.client, pod)
-        self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes)
+        self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes, shared.pools)
 
     def _tell(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
@@ -145,6 +147,16 @@ class PodActions:
         return sources(
             self.pod, shared.objects, self._wanted, shared.services(), shared.allocatable(), ips, shared.host.ips
         )
+
+    def _address(self) -> str:
+        """Where probes and hooks reach the pod; "" if its sandbox has ended."""
+        return str(next(iter(self._sources().pod_ips), ""))
+
+    async def _read_objects(self) -> None:
+        """Raises TimeoutError."""
+        async with self._shared.pools.loop_seconds.computing():
+            self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+        await self._shared.objects.synced(self.uid)
 
     def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """All sandboxes and containers of this pod in the runtime, with all fields."""
@@ -272,8 +284,8 @@ class PodActions:
         name = self.pod["spec"].get("runtimeClassName")
         if not name:
             return ""
-        await self._shared.objects.synced(self.uid)
-        found = self._shared.objects.get("RuntimeClass", "", name)
+        await self._read_objects()
+        found = self._shared.objects.get(self.uid, "RuntimeClass", "", name)
         if found is None:
             raise RuntimeCallError(f'runtimeclass.node.k8s.io "{name}" not found')
         return str(found["handler"])
@@ -343,12 +355,8 @@ class PodActions:
         sandbox = max((s for s in self.sandboxes.values() if s.ready), key=lambda s: s.attempt, default=None)
         if sandbox is None:
             return
-        await shared.objects.synced(self.uid)
+        await self._read_objects()
         facts = replace(facts, sources=self._sources())
-        secrets = [
-            shared.objects.get("Secret", self.pod["metadata"]["namespace"], ref.get("name", ""))
-            for ref in self.pod["spec"].get("imagePullSecrets") or ()
-        ]
         attempt = max((c.attempt for c in self.containers.values() if c.name == name), default=-1) + 1
         attempt = max(attempt, restarts)
         history = self._histories[name]
@@ -366,7 +374,6 @@ class PodActions:
                 attempt,
                 restarts,
                 facts,
-                secrets,
                 lambda kind, reason, message: self._tell(kind, reason, message, name),
                 targets[0].id if targets else "",
             )
@@ -421,9 +428,8 @@ class PodActions:
         return False
 
     async def _post_start(self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]) -> None:
-        ips = self._sources().pod_ips
         try:
-            await run_hook(self._shared.runtime, hook, spec, container.id, ips[0] if ips else "127.0.0.1")
+            await run_hook(self._shared.runtime, hook, spec, container.id, self._address())
         except HookError as error:
             log.info("postStart failed: container=%s error=%s", spec["name"], error)
             self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
@@ -488,10 +494,9 @@ class PodActions:
     async def _pre_stop(
         self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
     ) -> None:
-        ips = self._sources().pod_ips
         try:
             async with asyncio.timeout(grace):
-                await run_hook(self._shared.runtime, hook, spec, container_id, ips[0] if ips else "127.0.0.1")
+                await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
         except (HookError, TimeoutError) as error:
             log.info("preStop failed: container=%s error=%s", spec["name"], str(error) or "the grace period is over")
             self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
@@ -508,7 +513,15 @@ class PodActions:
             return
         if shared.cgroups is not None:
             await asyncio.to_thread(shared.cgroups.remove, cgroup(self.pod, facts), True)
+        self._release_shares()
         self._cleaned = True
+
+    def _release_shares(self) -> None:
+        """A pod that has ended may stay in the API for good."""
+        self._shared.objects.forget(self.uid)
+        self._shared.tokens.forget(self.uid)
+        self._size.release(self._shared.pools)
+        self._volumes.release()
 
     async def _forget(self) -> None:
         if not self._gone:
@@ -517,7 +530,6 @@ class PodActions:
         for sandbox_id in list(self.sandboxes):
             await self._remove_sandbox(sandbox_id)
         await self._shared.logs.remove_pod(self.uid)
-        self._shared.objects.forget(self.uid)
-        self._shared.tokens.forget(self.uid)
+        self._release_shares()
         self._shared.images.forget(self.uid)
         self.finished = True

@@ -86,7 +86,7 @@ def admit(
     placement = Placement(pod["spec"])
     if not placement.selects(node["metadata"]["name"], node["metadata"].get("labels")):
         return _predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
-    if any(_collides(port, taken) for port in own.ports for other in others for taken in other.ports):
+    if own.ports and _collide(own.ports, {taken for other in others for taken in other.ports}):
         return _predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
     if not placement.tolerates((node.get("spec") or {}).get("taints"), "NoExecute"):
         return _predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
@@ -105,8 +105,10 @@ def _insufficient(name: str, wanted: int, used: int, capacity: int) -> Rejection
     return Rejection(f"OutOf{name}", text)
 
 
-def _collides(one: tuple[str, str, int], other: tuple[str, str, int]) -> bool:
-    return one[1:] == other[1:] and (one[0] == other[0] or "" in (one[0], other[0]))
+def _collide(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, int]]) -> bool:
+    """Each is (address, protocol, port); the address "" stands for all."""
+    anywhere = {port[1:] for port in taken}
+    return any(port in taken or ("", *port[1:]) in taken or (not port[0] and port[1:] in anywhere) for port in ports)
 
 
 def _sysctl_allowed(name: str, unsafe: tuple[str, ...]) -> bool:

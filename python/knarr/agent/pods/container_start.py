@@ -3,8 +3,9 @@ termination message."""
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 from knarr.kits import tree
 
 from ..images.pull import ImageError, Images, Tell
+from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from ..volumes import MountLost, PodVolumes
 from . import isolation
@@ -42,6 +44,7 @@ class StartFailed(Exception):
     0 for the default."""
 
     def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
+        message = message[:MESSAGE_BYTES_MAX]  # it may quote the pod's data, and goes into its status
         super().__init__(message)
         self.reason, self.message, self.retry_at, self.container_id = reason, message, retry_at, container_id
 
@@ -49,7 +52,9 @@ class StartFailed(Exception):
 class ContainerStarter:
     """Of one pod."""
 
-    def __init__(self, runtime: Runtime, images: Images, volumes: PodVolumes) -> None:
+    def __init__(self, runtime: Runtime, images: Images, volumes: PodVolumes, pools: Pools) -> None:
+        self._pools = pools
+        self._creating = asyncio.Lock()  # each request may have megabytes of variables
         self._runtime, self._images, self._volumes = runtime, images, volumes
         self._box: SandboxSpec | None = None
 
@@ -74,7 +79,6 @@ class ContainerStarter:
         attempt: int,
         restarts: int,
         facts: NodeFacts,
-        secrets: Sequence[Mapping[str, Any] | None],
         tell: Tell,
         target: str = "",
     ) -> Container:
@@ -86,13 +90,18 @@ class ContainerStarter:
         # Runtimes allow a privileged container only if this request says so, and an ephemeral one can be the first.
         box = replace(self.box(pod, facts, sandbox.attempt), security=sandbox_security(pod))
         try:
+            names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
+            secrets = [facts.sources.secrets.get(each) for each in names]
             reference, image = await self._images.ensure(pod["metadata"]["uid"], container, box, secrets, tell)
         except ImageError as error:
             tell("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
-        try:
-            mounts = await self._mounts(pod, container, sandbox, attempt, facts)
-            spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
+        except ConfigError as error:
+            raise _misconfigured(error, tell) from None
+
+        async def configure(mounts: tuple[Mount, ...]) -> ContainerSpec:
+            async with self._pools.loop_seconds.computing():
+                spec = container_spec(pod, container, attempt, restarts, reference, image, mounts, facts)
             spec = replace(spec, block_volumes=self._volumes.container_devices(container))
             security = with_groups(spec.security, self._volumes.groups())
             spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
@@ -101,21 +110,14 @@ class ContainerStarter:
                 spec = isolation.enforce(pod, container, spec, support)
                 if spec.security.selinux is not None and not support.runtime_selinux:
                     tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
-        except MountLost as error:
-            tell("Warning", "FailedMount", str(error))
-            raise StartFailed("CreateContainerConfigError", str(error)) from None
-        except (ConfigError, OSError, RuntimeCallError) as error:
-            tell("Warning", "Failed", f"Error: {error}")
-            raise StartFailed("CreateContainerConfigError", str(error)) from None
-        if binary := not_utf8(spec.env):
-            text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
-            tell("Warning", "Failed", f"Error: {text}")
-            raise StartFailed("CreateContainerError", text)
+            return spec
+
         try:
-            container_id = await self._create(sandbox.id, spec, box)
-        except RuntimeCallError as error:
-            tell("Warning", "Failed", f"Error: {error.details}")
-            raise StartFailed("CreateContainerError", error.details) from None
+            prepared = await self._mounts(pod, container, sandbox, attempt, facts)
+            async with self._creating, self._pools.creations.hold():
+                container_id = await self._submit(sandbox.id, await configure(prepared), box, tell)
+        except (OSError, RuntimeCallError) as error:
+            raise _misconfigured(error, tell) from None
         tell("Normal", "Created", f"Created container: {name}")
         try:
             await self._runtime.start_container(container_id)
@@ -124,6 +126,18 @@ class ContainerStarter:
             raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
         tell("Normal", "Started", f"Started container {name}")
         return await self._runtime.container(container_id)
+
+    async def _submit(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec, tell: Tell) -> str:
+        """Returns the id of the new container. Raises StartFailed."""
+        if binary := not_utf8(spec.env):
+            text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
+        else:
+            try:
+                return await self._create(sandbox_id, spec, box)
+            except RuntimeCallError as error:
+                text = error.details
+        tell("Warning", "Failed", f"Error: {text}")
+        raise StartFailed("CreateContainerError", text)
 
     async def _create(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec) -> str:
         """If an earlier call succeeded but its response was lost, the name is taken: remove that container, once."""
@@ -154,6 +168,14 @@ class ContainerStarter:
             return self._volumes.container_mounts(container, facts.sources, files)
 
         return await self._volumes.disk.run(prepare)
+
+
+def _misconfigured(error: Exception, tell: Tell) -> StartFailed:
+    if isinstance(error, MountLost):
+        tell("Warning", "FailedMount", str(error))
+    else:
+        tell("Warning", "Failed", f"Error: {error}")
+    return StartFailed("CreateContainerConfigError", str(error))
 
 
 def _hosts_mount(pod: Mapping[str, Any], sandbox: Sandbox, facts: NodeFacts) -> Mount:

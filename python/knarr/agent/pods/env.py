@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
-from functools import lru_cache
 from itertools import chain
 from typing import Any
 
@@ -25,6 +24,8 @@ _ESCAPE = re.compile(r"\$\$")
 _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
 """More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
+VARIABLES_MAX = 100_000
+"""From Services, and from envFrom. A short one takes ten times its length in memory."""
 
 
 class ConfigError(RuntimeCallError):
@@ -84,14 +85,14 @@ def _check_size(size: int) -> None:
         raise ConfigError(f"the environment or command is larger than {PROCESS_BYTES_MAX >> 20} MiB")
 
 
+def _check_count(variables: int, origin: str) -> None:
+    if variables > VARIABLES_MAX:
+        raise ConfigError(f"the container gets more than {VARIABLES_MAX} variables from {origin}")
+
+
 def format_map(values: Mapping[str, str] | None) -> str:
     """Labels or annotations in the format of a downward API file."""
-    return _format_items(tuple((values or {}).items()))
-
-
-@lru_cache(maxsize=4)  # cached, because a pod may have thousands of files with its annotations
-def _format_items(items: tuple[tuple[str, str], ...]) -> str:
-    return "\n".join(f"{key}={quoted(value)}" for key, value in sorted(items))
+    return "\n".join(f"{key}={quoted(value)}" for key, value in sorted((values or {}).items()))
 
 
 _POD_LEVEL = ("cpu", "memory")  # the resources that can have pod-level limits and that resourceFieldRef supports
@@ -178,6 +179,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
             made[f"{prefix}_PROTO"] = protocol.lower()
             made[f"{prefix}_PORT"] = str(port["port"])
             made[f"{prefix}_ADDR"] = address
+            _check_count(len(made), "Services; set enableServiceLinks to false")
     return made
 
 
@@ -202,11 +204,12 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     namespace = pod["metadata"]["namespace"]
     services = service_variables(_links(pod, sources.services))
     own: dict[str, str] = {}
-    size = 0
+    size = count = 0
     for source in container.get("envFrom") or ():
         found = _from_object(namespace, source, sources)
         size += sum(len(name) + len(value) for name, value in found.items())
         _check_size(size)
+        _check_count(count := count + len(found), "envFrom")
         own |= found
     result = dict(own)
     for variable in container.get("env") or ():

@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.tasks import describe_error
 
 from ..runtime import Runtime, RuntimeCallError
-from .probe_requests import BODY_BYTES_MAX, PLAIN, http_get, resolve_port
+from .probe_requests import BODY_BYTES_MAX, PLAIN, http_get, resolve_port, target_host
 
 
 class HookError(Exception):
@@ -45,10 +45,10 @@ async def _run(
     elif action := handler.get("httpGet"):
         # Hooks have no timeout of their own: the pod's grace period ends them.
         try:
-            port = resolve_port(action["port"], container)
+            host, port = target_host(action, ip), resolve_port(action["port"], container)
         except ValueError as error:
             raise HookError(str(error)) from None
-        where = (action.get("host") or ip, port, 3600.0, "kube-lifecycle/1.34")
+        where = (host, port, 3600.0, "kube-lifecycle/1.34")
         outcome = await http_get(action, *where)
         if PLAIN in outcome.text:
             # Credentials that were meant for TLS must not travel without it.

@@ -11,7 +11,7 @@ import hashlib
 import ipaddress
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
@@ -44,6 +44,9 @@ LOCAL_HOSTS = (
     "fe00::1\tip6-allnodes",
     "fe00::2\tip6-allrouters",
 )
+PATH_BYTES_MAX = 4096
+LABELS_BYTES_MAX, PORTS_BYTES_MAX = 16 << 10, 4 << 10
+"""These only inform other users of the runtime, and each of its lists repeats them. Larger ones are left out."""
 HOSTNAME_BYTES_MAX = 63
 KERNEL_HOSTNAME_BYTES_MAX = 64
 DNS_SERVERS_MAX, DNS_SEARCHES_MAX = 3, 32
@@ -75,7 +78,7 @@ class NodeFacts:
 def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     """Init containers, then containers, then ephemeral ones."""
     spec = pod["spec"]
-    return [*spec.get("initContainers", ()), *spec["containers"], *spec.get("ephemeralContainers", ())]
+    return [*spec.get("initContainers", ()), *spec.get("containers", ()), *spec.get("ephemeralContainers", ())]
 
 
 def container_hash(container: Mapping[str, Any]) -> str:
@@ -198,9 +201,12 @@ def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, 
     if config := spec.get("dnsConfig"):
         servers = [*servers, *(config.get("nameservers") or ())]
         searches = [*searches, *(config.get("searches") or ())]
+        own: dict[str, str] = {}
         for option in config.get("options") or ():
-            value = option.get("value")
-            options = _merge_options(options, [f"{option['name']}:{value}" if value else option["name"]])
+            text = f"{option['name']}:{option['value']}" if option.get("value") else option["name"]
+            own.pop(name := text.partition(":")[0], None)  # a repeated option moves to the end
+            own[name] = text
+        options = _merge_options(options, own.values())
     return _unique_words(servers), _unique_words(searches), _unique_words(options)
 
 
@@ -267,6 +273,9 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
             f"failed to construct FQDN from pod hostname and cluster domain, FQDN {full} is too long "
             f"({KERNEL_HOSTNAME_BYTES_MAX} characters is the max, {len(full)} characters requested)"
         )
+    labels = metadata.get("labels") or {}
+    if sum(len(key) + len(value) for key, value in labels.items()) > LABELS_BYTES_MAX:
+        labels = {}
     return SandboxSpec(
         name=metadata["name"],
         namespace=metadata["namespace"],
@@ -278,7 +287,7 @@ def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> Sandb
         dns_searches=searches,
         dns_options=options,
         ports=() if host_network else ports,
-        labels={**(metadata.get("labels") or {}), **identity_labels(pod, node.instance)},
+        labels={**labels, **identity_labels(pod, node.instance)},
         annotations=dict(metadata.get("annotations") or {}),
         cgroup_parent=cgroup(pod, node),
         namespaces=namespaces(pod),
@@ -321,7 +330,7 @@ def container_spec(
         annotations={
             CONTAINER_HASH: container_hash(container),
             RESTART_COUNT: str(restarts),
-            TERMINATION_PATH: termination_path,
+            TERMINATION_PATH: termination_path[:PATH_BYTES_MAX],
             TERMINATION_POLICY: container.get("terminationMessagePolicy") or "File",
             POD_GRACE: str(grace),
             **_ports_annotation(container),
@@ -340,7 +349,8 @@ def _ports_annotation(container: Mapping[str, Any]) -> dict[str, str]:
     """Monitoring agents that ask the runtime find a container's ports here."""
     fields = ("name", "hostPort", "containerPort", "protocol", "hostIP")
     ports = [{field: port[field] for field in fields if port.get(field)} for port in container.get("ports") or ()]
-    return {CONTAINER_PORTS: json.dumps(ports, separators=(",", ":"))} if ports else {}
+    text = json.dumps(ports, separators=(",", ":"))
+    return {CONTAINER_PORTS: text} if ports and len(text) <= PORTS_BYTES_MAX else {}
 
 
 def role(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Literal["main", "init", "sidecar"]:
@@ -349,16 +359,18 @@ def role(pod: Mapping[str, Any], container: Mapping[str, Any]) -> Literal["main"
     return "sidecar" if is_sidecar(container) else "init"
 
 
-def subpath(pod: Mapping[str, Any], container: Mapping[str, Any], mount: Mapping[str, Any], sources: Sources) -> str:
+def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[str, str]]) -> str:
     """The mount's subPath, or its expanded subPathExpr. Raises ConfigError if it leads outside the volume."""
     path = str(mount.get("subPath") or "")
     if expression := mount.get("subPathExpr"):
-        variables = environment.environment(pod, container, sources)
+        variables = container_variables()
         path = expand(expression, variables)
         # An empty variable must not select the whole volume.
         names = {found[1] for found in references(expression) if found.lastindex}
         if missing := sorted(name for name in names if not variables.get(name)):
             raise ConfigError(f"missing value for {', '.join(missing)}")
+    if len(path) > PATH_BYTES_MAX:
+        raise ConfigError(f"SubPath must not be longer than {PATH_BYTES_MAX} characters")
     if path.startswith("/"):
         raise ConfigError(f"error SubPath `{path}` must not be an absolute path")
     if ".." in path.split("/"):

@@ -6,16 +6,20 @@ import asyncio
 import re
 import socket
 import string
-from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cache, partial
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
+from ..pools import threads
+
 BODY_BYTES_MAX = 10 << 10
+RESPONSE_BYTES_MAX = 128 << 10
+"""With its headers. The pod decides how much it sends, and its timeout."""
 REDIRECTS_MAX = 10
-_lookups = ThreadPoolExecutor(8, "probe-dns")
+_lookups = threads(8, "probe-dns")
 """A lookup keeps its thread after its probe has timed out, so slow names would fill asyncio's own pool."""
 
 PLAIN = "http: server gave HTTP response to HTTPS client"
@@ -28,6 +32,30 @@ class Outcome(NamedTuple):
     text: str = ""
     warning: bool = False
     answered: bool = False
+
+
+class _LimitedReader(asyncio.Protocol):
+    """Takes over a connection, and closes it after the first RESPONSE_BYTES_MAX."""
+
+    def __init__(self, transport: asyncio.Transport, protocol: asyncio.Protocol) -> None:
+        self._transport, self._protocol, self._left = transport, protocol, RESPONSE_BYTES_MAX
+
+    def data_received(self, data: bytes) -> None:
+        if data := data[: self._left]:
+            self._left -= len(data)
+            self._protocol.data_received(data)
+        if not self._left:
+            self._transport.abort()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._protocol.connection_lost(error)
+
+
+def target_host(action: Mapping[str, Any], pod_ip: str) -> str:
+    """Raises ValueError. A default such as localhost would be the node's."""
+    if host := action.get("host") or pod_ip:
+        return str(host)
+    raise ValueError("the pod has no IP address")
 
 
 def resolve_port(port: int | str, container: Mapping[str, Any]) -> int:
@@ -63,6 +91,29 @@ def request_headers(action: Mapping[str, Any], agent: str) -> list[tuple[str, st
     return defaults + [(name, value) for name, value in given if value or name.lower() not in ("accept", "user-agent")]
 
 
+@cache
+def _connectors() -> Callable[[], Any]:
+    """aiohttp is imported at the first HTTP probe."""
+    import aiohttp
+
+    class Resolver(aiohttp.abc.AbstractResolver):
+        async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[Any]:
+            found = {"hostname": host, "port": port, "family": family, "proto": 0, "flags": socket.AI_NUMERICHOST}
+            return [found | {"host": address} for address in await resolve_host(host)]
+
+        async def close(self) -> None:
+            """It holds nothing."""
+
+    class Connector(aiohttp.TCPConnector):
+        async def connect(self, *arguments: Any, **keywords: Any) -> aiohttp.connector.Connection:
+            connection = await super().connect(*arguments, **keywords)
+            if connection.transport is not None and connection.protocol is not None:
+                connection.transport.set_protocol(_LimitedReader(connection.transport, connection.protocol))
+            return connection
+
+    return partial(Connector, force_close=True, ssl=False, resolver=Resolver())
+
+
 async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: float, agent: str) -> Outcome:
     """Status codes 200 to 399 are a success. Redirects are followed on the same host; a redirect to another host
     results in a warning."""
@@ -78,20 +129,12 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
         return Outcome(False, f"invalid host {host!r}")
     headers = request_headers(action, agent)
 
-    class Resolver(aiohttp.abc.AbstractResolver):
-        async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[Any]:
-            found = {"hostname": host, "port": port, "family": family, "proto": 0, "flags": socket.AI_NUMERICHOST}
-            return [found | {"host": address} for address in await resolve_host(host)]
-
-        async def close(self) -> None:
-            """It holds nothing."""
-
     try:
         url = URL(text, encoded=True)
         async with (
             asyncio.timeout(seconds),
             aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(force_close=True, ssl=False, resolver=Resolver()),
+                connector=_connectors()(),
                 auto_decompress=False,
                 skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding"),
             ) as session,
@@ -155,7 +198,8 @@ async def grpc_health(host: str, port: int, service: str, seconds: float) -> Out
 
     shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     request = StringValue(value=service).SerializeToString()  # the same wire format
-    async with grpc.aio.insecure_channel(shown, options=[("grpc.enable_http_proxy", 0)]) as channel:
+    options = [("grpc.enable_http_proxy", 0), ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX)]
+    async with grpc.aio.insecure_channel(shown, options=options) as channel:
         check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")
         deadline = asyncio.get_running_loop().time() + seconds
         try:

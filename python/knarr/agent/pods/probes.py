@@ -19,16 +19,19 @@ from typing import Any
 
 from knarr.kits.tasks import TaskSet
 
+from ..pools import Pools
 from ..runtime import Runtime, RuntimeCallError
 from .env import ConfigError, expand_all
 from .observed import ProbeState
-from .probe_requests import BODY_BYTES_MAX, Outcome, grpc_health, http_get, resolve_port, tcp_connect
+from .probe_requests import BODY_BYTES_MAX, Outcome, grpc_health, http_get, resolve_port, target_host, tcp_connect
 
 log = logging.getLogger(__name__)
 
 RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
 """After a failed readiness probe of an unready container; doubled each time, up to the period."""
+SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
+"""A probe counts once more for this much of its definition, and of its command and output."""
 KINDS = ("startup", "readiness", "liveness")
 
 
@@ -71,7 +74,9 @@ class ContainerProbes:
         started: bool = False,
         ready: bool = False,
         counts: Counter[tuple[str, str, str]] | None = None,
+        pools: Pools | None = None,
     ) -> None:
+        self._pools = pools or Pools()
         self._counts = counts if counts is not None else Counter()
         self._runtime, self._target, self._started_at, self._clock = runtime, target, started_at, clock
         self._changed, self._unhealthy = changed, unhealthy
@@ -138,13 +143,22 @@ class ContainerProbes:
             self._changed()
         return kind == "startup" or (kind == "liveness" and not success)
 
+    async def _in_turn(self, spec: Mapping[str, Any]) -> Outcome:
+        """Beyond its namespace's share a probe is late. It does not fail, because its timeout begins afterwards."""
+        pools, is_exec = self._pools, "exec" in spec
+        await pools.probe_rate.wait()
+        inputs = spec, self._target.container.get("env" if is_exec else "ports")
+        pools.probe_rate.charge(1 + len(repr(inputs)) // SPEC_BYTES_PER_PROBE)
+        async with (pools.exec_probes if is_exec else pools.network_probes).hold():
+            return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
+
     async def _once(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
         """None: the probe itself could not be run, which says nothing about the container."""
         title = kind.capitalize()
         error = ""
         for _ in range(RETRIES_ON_ERROR):
             try:
-                outcome = await run_probe(self._runtime, spec, self._target)
+                outcome = await self._in_turn(spec)
             except (RuntimeCallError, ConfigError, ValueError) as failure:
                 error = str(failure)
                 continue
@@ -159,35 +173,40 @@ class ContainerProbes:
         return None
 
 
-async def run_probe(runtime: Runtime, spec: Mapping[str, Any], target: Target) -> Outcome:
-    """One run of a probe's action. Raises RuntimeCallError, ValueError (a port name that is not there)."""
+async def run_probe(
+    runtime: Runtime, spec: Mapping[str, Any], target: Target, charge: Callable[[int], None] = lambda _: None
+) -> Outcome:
+    """One run of a probe's action. charge: takes further costs, in probes. Raises RuntimeCallError, ValueError (a port
+    name or address that is not there)."""
     timeout = float(spec.get("timeoutSeconds") or 1)
     container = target.container
     if action := spec.get("exec"):
         static = {v["name"]: v.get("value") or "" for v in container.get("env") or ()}
         command = expand_all(action.get("command") or (), static)
+        charge(sum(map(len, command)) // EXEC_BYTES_PER_PROBE)
         try:
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
             if error.timed_out:
                 return Outcome(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
             raise
+        charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
         output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
         return Outcome(done.code == 0, output)
     if action := spec.get("httpGet"):
-        port = resolve_port(action["port"], container)
-        reached = await runtime.probe_tcp(action.get("host") or target.ip, port, timeout)
+        host, port = target_host(action, target.ip), resolve_port(action["port"], container)
+        reached = await runtime.probe_tcp(host, port, timeout)
         if reached is not None:
             return Outcome(reached, "")
-        return await http_get(action, action.get("host") or target.ip, port, timeout, "kube-probe/1.34")
+        return await http_get(action, host, port, timeout, "kube-probe/1.34")
     if action := spec.get("tcpSocket"):
         port = resolve_port(action["port"], container)
-        host = action.get("host") or target.ip
+        host = target_host(action, target.ip)
         reached = await runtime.probe_tcp(host, port, timeout)
         return Outcome(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
     if action := spec.get("grpc"):
         reached = await runtime.probe_tcp(target.ip, action["port"], timeout)
         if reached is not None:
             return Outcome(reached, "")
-        return await grpc_health(target.ip, action["port"], action.get("service") or "", timeout)
+        return await grpc_health(target_host({}, target.ip), action["port"], action.get("service") or "", timeout)
     raise ValueError(f"missing probe handler for {container['name']}")

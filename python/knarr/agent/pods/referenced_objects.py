@@ -10,20 +10,24 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
+import re
+import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 
 from knarr.client import ApiError, NotFound, Resource
-from knarr.client.informer import Informer, ObjectSink
-from knarr.client.protocol import Client
+from knarr.client.informer import Informer, VersionSink
+from knarr.client.protocol import Client, Object
 from knarr.kits.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
 from knarr.pods import Placement
 
+from ..pools import Pools
 from ..volumes import Token, VolumeError
-from .env import Sources
+from .env import ConfigError, Sources
 
 log = logging.getLogger(__name__)
 
@@ -39,9 +43,10 @@ SERVICES = Resource("", "v1", "services", "Service")
 SERVICE_ACCOUNTS = Resource("", "v1", "serviceaccounts", "ServiceAccount")
 CLAIM_PROTECTION = "kubernetes.io/pvc-protection"
 SYNC_SECONDS = 30.0
-WATCHES_PER_CLIENT = 32
-"""A client's pool has room for 64 requests (with HTTP/1.1 each needs a connection); half of it is reserved for
-lists."""
+POD_BYTES_MAX = 32 << 20
+"""The memory of all objects that one pod uses."""
+_NAME = re.compile(r"[a-z0-9.-]{1,253}")
+"""No object has another name. A pod may ask for any text, which must not become part of a selector."""
 
 Key = tuple[str, str, str]
 """(kind, namespace, name); the namespace is "" for cluster-scoped kinds."""
@@ -51,90 +56,165 @@ def _key(kind: str, namespace: str, name: str) -> Key:
     return kind, namespace if KINDS[kind].namespaced else "", name
 
 
+def _selector(key: Key) -> str:
+    return f"metadata.name={key[2]}"
+
+
+def _weight(key: Key) -> int:
+    """How many watches the API server counts for this one."""
+    return 1 + len(_selector(key)) // 256
+
+
+def _memory(value: object) -> int:
+    """In bytes."""
+    inner = sum(sys.getsizeof(key) + _memory(item) for key, item in value.items()) if isinstance(value, dict) else 0
+    return sys.getsizeof(value) + inner
+
+
 @dataclass
 class _Watched:
-    client: Client
-    sink: ObjectSink
-    informer: Informer
+    """size: the memory that the object needs. content: None if it does not exist, or if there was no room for it."""
+
     task: asyncio.Task[Any]
+    synced: asyncio.Event
     users: set[str] = field(default_factory=set)
+    content: Object | None = None
+    size: int = 0
+
+    @property
+    def held_bytes(self) -> int:
+        return 0 if self.content is None else self.size
+
+
+@dataclass
+class _User:
+    keys: set[Key] = field(default_factory=set)
+    held_bytes: int = 0
 
 
 class Objects:
-    """changed(uid) is called for each pod that uses a changed object."""
+    """changed(uid) is called for each pod that uses a changed object. The client is closed with this."""
 
-    def __init__(self, new_client: Callable[[], Client], changed: Callable[[str], None]) -> None:
-        self._new_client, self._changed = new_client, changed
-        self._clients: list[Client] = []
+    def __init__(self, client: Client, changed: Callable[[str], None], pools: Pools) -> None:
+        self._client, self._changed = client, changed
+        self._watches, self._bytes = pools.watches, pools.object_bytes
         self._watched: dict[Key, _Watched] = {}
+        self._users: dict[str, _User] = {}
         self._tasks = TaskSet("objects")
 
     def use(self, uid: str, namespace: str, wanted: set[tuple[str, str]]) -> None:
-        """Set the objects (kind, name) that the pod uses."""
-        keys = {_key(kind, namespace, name) for kind, name in wanted}
-        for key in [k for k, w in self._watched.items() if uid in w.users and k not in keys]:
-            self._release(key, uid)
+        """Add objects (kind, name) that the pod uses; its spec cannot lose any. If the namespace has no room for all
+        of the new watches, none begins. Each call tries again for what had no room."""
+        user = self._users.setdefault(uid, _User())
+        keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
+        fits = self._watches.fits(namespace, sum(_weight(key) for key in keys if key not in self._watched))
         for key in keys:
-            watched = self._watched.get(key)
-            if watched is None:
-                watched = self._watched[key] = self._watch(key)
-            watched.users.add(uid)
+            if fits and key not in self._watched:
+                self._watched[key] = _Watched(*self._watch(key))
+                self._watches.set(key[1], key, _weight(key))
+            if (watched := self._watched.get(key)) is not None:
+                watched.users.add(uid)
+                user.keys.add(key)
+                user.held_bytes += watched.held_bytes
+        for key in user.keys:
+            watched = self._watched[key]
+            if watched.size > watched.held_bytes and watched.synced.is_set() and not self._lack_of_room(key):
+                watched.task.cancel()
+                watched.size = 0
+                watched.task, watched.synced = self._watch(key)
 
     def forget(self, uid: str) -> None:
-        for key in [k for k, w in self._watched.items() if uid in w.users]:
-            self._release(key, uid)
+        for key in self._users.pop(uid, _User()).keys:
+            watched = self._watched[key]
+            watched.users.remove(uid)
+            if not watched.users:
+                watched.task.cancel()
+                del self._watched[key]
+                self._watches.set(key[1], key, 0)
+                self._bytes.set(key[1], key, 0)
 
     async def synced(self, uid: str) -> None:
         """Wait until every object that the pod uses has been read once. Raises TimeoutError."""
-        for (kind, _, name), watched in [item for item in self._watched.items() if uid in item[1].users]:
+        events = {key: self._watched[key].synced for key in self._users.get(uid, _User()).keys}
+        for (kind, _, name), event in events.items():
+            if event.is_set():
+                continue
             try:
                 async with asyncio.timeout(SYNC_SECONDS):
-                    await watched.informer.synced.wait()
+                    await event.wait()
             except TimeoutError:
                 raise TimeoutError(f'could not read {kind} "{name}" from the API within {SYNC_SECONDS:g} s') from None
 
-    def get(self, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
-        key = _key(kind, namespace, name)
-        watched = self._watched.get(key)
-        return watched.sink.objects.get(key[1:]) if watched is not None else None
+    def get(self, uid: str, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
+        """None: it does not exist. Raises ConfigError if that is not known: an optional object must not look absent."""
+        if not _NAME.fullmatch(name):
+            return None
+        watched = self._watched.get(key := _key(kind, namespace, name))
+        if watched is None or uid not in watched.users:
+            why = f"the namespace has used up its share of this node's watches (at most {self._watches.share})"
+        elif watched.size > watched.held_bytes or not watched.synced.is_set():
+            why = self._lack_of_room(key) or "it has not been read yet"
+        else:
+            return watched.content
+        raise ConfigError(f'cannot use {kind} "{name}": {why}')
 
-    def of(self, namespace: str, wanted: set[tuple[str, str]], kind: str) -> dict[str, Mapping[str, Any] | None]:
-        return {name: self.get(kind, namespace, name) for k, name in wanted if k == kind}
-
-    def _watch(self, key: Key) -> _Watched:
-        kind, namespace, name = key
-
-        def handler(_event: str, _object: Mapping[str, Any], _before: Mapping[str, Any] | None) -> None:
-            watched = self._watched.get(key)
-            for uid in list(watched.users) if watched is not None else ():
+    def _watch(self, key: Key) -> tuple[asyncio.Task[Any], asyncio.Event]:
+        def handler(_name: tuple[str, str], item: Object | None) -> None:
+            self._store(key, item)
+            for uid in list(self._watched[key].users):
                 self._changed(uid)
 
-        client = self._client()
-        sink = ObjectSink(handler)
-        informer = Informer(client, KINDS[kind], sink, namespace=namespace, field_selector=f"metadata.name={name}")
-        task = self._tasks.supervise(f"{kind}/{namespace}/{name}", informer.run, critical=False)
-        return _Watched(client, sink, informer, task)
+        sink = VersionSink(handler)
+        informer = Informer(self._client, KINDS[key[0]], sink, namespace=key[1], field_selector=_selector(key))
+        return self._tasks.supervise("/".join(key), informer.run, critical=False), informer.synced
 
-    def _client(self) -> Client:
-        """A client with room for another watch."""
-        used = [watched.client for watched in self._watched.values()]
-        for client in self._clients:
-            if used.count(client) < WATCHES_PER_CLIENT:
-                return client
-        self._clients.append(self._new_client())
-        return self._clients[-1]
-
-    def _release(self, key: Key, uid: str) -> None:
+    def _store(self, key: Key, item: Object | None) -> None:
         watched = self._watched[key]
-        watched.users.discard(uid)
-        if not watched.users:
-            watched.task.cancel()
-            del self._watched[key]
+        self._hold(key, None)
+        if item is not None:  # managed fields and the last applied configuration are larger than the data
+            item["metadata"] = {"namespace": key[1], "name": key[2]}
+        watched.size = 0 if item is None else _memory(item)
+        if not self._lack_of_room(key):
+            self._hold(key, item)
+
+    def _hold(self, key: Key, content: Object | None) -> None:
+        watched = self._watched[key]
+        before, watched.content = watched.held_bytes, content
+        self._bytes.set(key[1], key, watched.held_bytes)
+        for uid in watched.users:
+            self._users[uid].held_bytes += watched.held_bytes - before
+
+    def _lack_of_room(self, key: Key) -> str:
+        """Why an object that is not in memory cannot be kept there, or ""."""
+        watched = self._watched[key]
+        if all(self._users[uid].held_bytes + watched.size > POD_BYTES_MAX for uid in tuple(watched.users)):
+            return f"the pod's ConfigMaps and Secrets are larger than {POD_BYTES_MAX >> 20} MiB"
+        if not self._bytes.fits(key[1], watched.size):
+            return f"the namespace has used up its share of this node's memory (at most {self._bytes.share >> 20} MiB)"
+        return ""
 
     async def close(self) -> None:
         await self._tasks.close()
-        for client in self._clients:
-            await client.close()
+        await self._client.close()
+
+
+class _OfKind(Mapping[str, Mapping[str, Any] | None]):
+    """A pod's objects of one kind, by name. Each is looked up when it is needed, which may raise ConfigError."""
+
+    def __init__(self, objects: Objects, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
+        self._get = partial(objects.get, pod["metadata"]["uid"], kind, pod["metadata"]["namespace"])
+        self._wanted, self._kind = wanted, kind
+
+    def __getitem__(self, name: str) -> Mapping[str, Any] | None:
+        if (self._kind, name) not in self._wanted:
+            raise KeyError(name)
+        return self._get(name)
+
+    def __iter__(self) -> Iterator[str]:
+        return (name for kind, name in self._wanted if kind == self._kind)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
 
 
 class _Held(NamedTuple):
@@ -267,10 +347,9 @@ def sources(
     host_ips: tuple[str, ...],
 ) -> Sources:
     """The current values for one pod's environment and volumes."""
-    namespace = pod["metadata"]["namespace"]
     return Sources(
-        config_maps=objects.of(namespace, wanted, "ConfigMap"),
-        secrets=objects.of(namespace, wanted, "Secret"),
+        config_maps=_OfKind(objects, pod, wanted, "ConfigMap"),
+        secrets=_OfKind(objects, pod, wanted, "Secret"),
         services=services,
         allocatable=allocatable,
         pod_ips=pod_ips,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from knarr.client.protocol import Client
@@ -14,6 +14,7 @@ from ..host.cgroups import Cgroups
 from ..images.pull import Images
 from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
+from ..pools import Pools
 from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
 from .pleg import Worker
@@ -44,6 +45,7 @@ class Shared:
     hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
     local_volumes: LocalVolumes
     logs: LogCollector
+    pools: Pools = field(default_factory=Pools)
     mounts: bool = True
     csi: CsiManager | None = None
     clock: Callable[[], float] = time.time

@@ -170,7 +170,7 @@ def container_status(
     if not has_failed:
         _readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
-        recursive = json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else []
+        recursive = set(json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else ())
         status["volumeMounts"] = [_mount_status(m, m["mountPath"] in recursive) for m in mounts]
     resources = container.get("resources") or {}
     if "containerID" in status:

@@ -15,13 +15,15 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from knarr.kits.shares import TENANT
 from knarr.kits.tasks import Backoff, describe_error, supervise
 
 from .. import metrics
 from ..node.pressure import EMPTY_DIR_LIMIT, is_critical
 from ..runtime import Container, ContainerState, Sandbox
-from ..volumes import in_disk_thread, unused
-from . import interrupted
+from ..volumes import unused
+from ..volumes.disk_queue import SCANNERS, in_disk_thread
+from . import interrupted, limits
 from . import step as steps
 from .actions import History, PodActions
 from .admission import demands
@@ -35,6 +37,7 @@ from .status import OWNED, pod_status
 log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
+SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
 
@@ -55,6 +58,7 @@ class PodWorker(PodActions):
         self._outdated_volumes: set[str] = set()
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
+        self._beyond_limit = self._size.excess if self.ended or deleting(pod) else ""
         self.demands = demands(pod)
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: dict[str, Any] = dict(pod.get("status") or {})
@@ -96,6 +100,7 @@ class PodWorker(PodActions):
 
     def _spec_changed(self) -> None:
         self._wanted = referenced(self.pod)
+        self._size = limits.PodSize(self.pod)
         self.demands = demands(self.pod)
         self._volumes.update(self._context())
         self._volumes_due = 0.0
@@ -153,7 +158,9 @@ class PodWorker(PodActions):
 
     async def run(self) -> None:
         """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
-        self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+        TENANT.set(self.pod["metadata"]["namespace"])
+        if self.sandboxes:
+            self._size.adopt(self._shared.pools)
         self._tasks.supervise(f"pod/{self.name}/status", self._reporter.run, critical=False)
         try:
             await supervise(f"pod/{self.name}", self._loop, critical=False)
@@ -166,15 +173,19 @@ class PodWorker(PodActions):
     async def _loop(self) -> None:
         clock = self._shared.clock
         try:
-            while not self.finished:
+            while True:
                 self._operation = self._operation or ("sync", time.monotonic())
-                wake = self._sync(clock())
+                async with self._shared.pools.loop_seconds.computing():
+                    self._latch.clear()
+                    error, self._action_error = self._action_error, None
+                    if error is not None:
+                        raise error
+                    if self.finished:
+                        break
+                    wake = self._sync(clock())
                 if not self._doing:
                     self._end_operation()
                 await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
-                error, self._action_error = self._action_error, None
-                if error is not None:
-                    raise error
             self._end_operation()
         except Exception as failure:
             self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
@@ -192,7 +203,7 @@ class PodWorker(PodActions):
             # A container's end is reported once, and the cleanup removes its files.
             self._once("messages", "", self._read_messages)
             return math.inf
-        wake = min(self._resize_step(now), self._volumes_step(now))
+        wake = min(self._limits_step(now), self._resize_step(now), self._volumes_step(now))
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
         self._show(decision, now)
@@ -236,8 +247,8 @@ class PodWorker(PodActions):
             backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
             rejection=self._rejection,
             sandbox_retry_at=self._sandbox_retry_at,
-            volumes_ready=self._volume_errors == {},
-            volumes_failed=bool(self._volume_errors),
+            volumes_ready=self._volume_errors == {} and not self._beyond_limit,
+            volumes_failed=bool(self._volume_errors or self._beyond_limit),
             cleaned=self._cleaned,
             gone=self._gone,
             restarting=frozenset(name for name, one in self._histories.items() if one.restarting),
@@ -260,7 +271,12 @@ class PodWorker(PodActions):
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
-        self._status = pod_status(pod, observed, self._shared.host, now)
+        if self._beyond_limit and not self._has_begun():
+            # An entry for each container might not fit into the object.
+            phase = "Failed" if self._is_ending() else "Pending"
+            self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
+        else:
+            self._status = pod_status(pod, observed, self._shared.host, now)
         self.pod = {**self.pod, "status": self._status}
         if self._pending_since is not None and self._status.get("phase") == "Running":
             metrics.POD_START.observe(time.monotonic() - self._pending_since)
@@ -268,7 +284,23 @@ class PodWorker(PodActions):
         if not self._gone:
             self._reporter.offer(self._status)
 
+    def _has_begun(self) -> bool:
+        return bool(self.sandboxes or self._status.get("startTime"))
+
+    def _is_ending(self) -> bool:
+        ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
+        return ended or self._status.get("phase") in ("Succeeded", "Failed")
+
     # Resources
+
+    def _limits_step(self, now: float) -> float:
+        """Beyond a limit, no sandbox or container starts, and those that run go on. Returns when to look again."""
+        if self._is_ending():
+            return math.inf
+        before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
+        if self._beyond_limit not in ("", before):
+            self._tell("Warning", limits.REASON, f"No container can start: {self._beyond_limit}")
+        return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
     def _resize_step(self, now: float) -> float:
         """Take what the spec asks for if the node has it, and give it to the containers; returns when to look again."""
@@ -294,8 +326,7 @@ class PodWorker(PodActions):
 
     def _volumes_step(self, now: float) -> float:
         """Set up or refresh what is due; returns when to look again."""
-        ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
-        if ended or self._status.get("phase") in ("Succeeded", "Failed"):
+        if self._is_ending() or self._size.excess or (self._beyond_limit and not self.sandboxes):
             return math.inf
         if ("volumes", "") in self._doing:
             return math.inf  # its end wakes the worker
@@ -306,13 +337,14 @@ class PodWorker(PodActions):
         return math.inf
 
     def has_refreshed(self, volume: str) -> bool:
-        """Whether the volume has all changes that this worker has heard of."""
+        """Whether the volume has all changes that this worker has heard of, or is not updated any more."""
+        if self._size.excess:
+            return True
         return self._volumes_due > 0 and ("volumes", "") not in self._doing and volume not in self._outdated_volumes
 
     async def _setup_volumes(self) -> None:
         shared = self._shared
-        shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
-        await shared.objects.synced(self.uid)
+        await self._read_objects()
         errors = await self._volumes.setup(unused(self.pod))
         self._outdated_volumes = set(errors)
         if not errors:
@@ -340,7 +372,7 @@ class PodWorker(PodActions):
         return self._usage_due
 
     async def _check_usage(self) -> None:
-        over = await in_disk_thread(self._volumes.over_limit)
+        over = await in_disk_thread(self._volumes.over_limit, SCANNERS)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
             self.evict(EMPTY_DIR_LIMIT, text)
@@ -380,10 +412,9 @@ class PodWorker(PodActions):
         before: Mapping[str, Any] = next(
             (e for e in entries if e.get("containerID", "").endswith(f"://{container.id}")), {}
         )
-        ips = self._sources().pod_ips
         return ContainerProbes(
             self._shared.runtime,
-            Target(container.id, ips[0] if ips else "127.0.0.1", spec),
+            Target(container.id, self._address(), spec),
             container.started_at / 1e9,
             self._shared.clock,
             self._latch.set,
@@ -391,4 +422,5 @@ class PodWorker(PodActions):
             started=bool(before.get("started")),
             ready=bool(before.get("ready")),
             counts=self.probe_counts,
+            pools=self._shared.pools,
         )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
@@ -17,6 +17,7 @@ from knarr.containerd.api import events_pb2, task_events_pb2
 from knarr.kits.grpc import Service, unix_channel
 
 from ..host import netns
+from ..pods.podspec import POD_UID
 from . import (
     CgroupDriver,
     Container,
@@ -61,9 +62,10 @@ _PROTOCOLS = {"TCP": pb.TCP, "UDP": pb.UDP, "SCTP": pb.SCTP}
 
 
 class CriRuntime:
-    """A Runtime over `endpoint` (`unix:///path`)."""
+    """A Runtime over `endpoint` (`unix:///path`). pod_uids(): the pods that may have records there."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
+        self._pod_uids = pod_uids
         self._channel = unix_channel(endpoint)
         services = pb.DESCRIPTOR.services_by_name
         self._runtime = Service(self._channel, services["RuntimeService"], translate)
@@ -73,6 +75,24 @@ class CriRuntime:
 
     async def _call(self, method: str, request: Any, timeout_seconds: float | None = CALL_SECONDS) -> Any:
         return await self._runtime.call(method, request, timeout_seconds)
+
+    async def _list(self, method: str, field: str, labels: Mapping[str, str] | None) -> AsyncIterator[Any]:
+        """A response has at most 16 MiB, which the annotations of 64 pods can fill. Then each pod is listed alone."""
+
+        async def items(selector: Mapping[str, str]) -> Any:
+            request = getattr(pb, f"{method}Request")(filter={"label_selector": selector})
+            return getattr(await self._call(method, request), field)
+
+        labels = dict(labels or {})
+        try:
+            for item in await items(labels):
+                yield item
+        except RuntimeCallError as error:
+            if "ResourceExhausted" not in str(error) or self._pod_uids is None or POD_UID in labels:
+                raise
+            for uid in self._pod_uids():
+                for item in await items(labels | {POD_UID: uid}):
+                    yield item
 
     async def info(self) -> RuntimeInfo:
         version = await self._call("Version", pb.VersionRequest(version="v1"), INFO_SECONDS)
@@ -135,8 +155,7 @@ class CriRuntime:
         return _sandbox(s, ips)
 
     async def sandboxes(self, labels: Mapping[str, str] | None = None) -> Sequence[Sandbox]:
-        request = pb.ListPodSandboxRequest(filter=pb.PodSandboxFilter(label_selector=dict(labels or {})))
-        return [_sandbox(s, ()) for s in (await self._call("ListPodSandbox", request)).items]
+        return [_sandbox(s, ()) async for s in self._list("ListPodSandbox", "items", labels)]
 
     # Containers
 
@@ -186,7 +205,6 @@ class CriRuntime:
         )
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
-        request = pb.ListContainersRequest(filter=pb.ContainerFilter(label_selector=dict(labels or {})))
         return [
             Container(
                 id=c.id,
@@ -200,7 +218,7 @@ class CriRuntime:
                 labels=dict(c.labels),
                 annotations=dict(c.annotations),
             )
-            for c in (await self._call("ListContainers", request)).containers
+            async for c in self._list("ListContainers", "containers", labels)
         ]
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
@@ -229,7 +247,6 @@ class CriRuntime:
         await self._call("ReopenContainerLog", pb.ReopenContainerLogRequest(container_id=container_id))
 
     async def stats(self) -> Sequence[ContainerStats]:
-        answer = await self._call("ListContainerStats", pb.ListContainerStatsRequest())
         return [
             ContainerStats(
                 id=s.attributes.id,
@@ -240,7 +257,7 @@ class CriRuntime:
                 writable=s.writable_layer.used_bytes.value,
                 nano_cores=s.cpu.usage_nano_cores.value,
             )
-            for s in answer.stats
+            async for s in self._list("ListContainerStats", "stats", None)
         ]
 
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:

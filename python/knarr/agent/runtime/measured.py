@@ -1,4 +1,4 @@
-"""Counts and times the calls of any runtime.
+"""Counts and times the calls of any runtime, and gives each namespace a share of them.
 
 Source of the names: Kubernetes 1.34, pkg/kubelet/kuberuntime/instrumented_services.go.
 """
@@ -9,7 +9,10 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final, cast
 
+from knarr.kits.shares import FairSlots
+
 from .. import metrics
+from ..pools import slots
 from . import Runtime, RuntimeCallError
 
 OPERATIONS: Final = {
@@ -39,6 +42,15 @@ OPERATIONS: Final = {
     "stats": "list_container_stats",
 }
 """By the method of `Runtime`."""
+_POOLS: Final = (
+    ("run_sandbox",),
+    ("start_container", "update_container"),
+    ("stop_sandbox", "remove_sandbox", "remove_container"),
+    ("sandbox", "container", "image"),
+)
+"""Apart, so that calls that hang delay only their like. Creations, pulls and probes have pools of their own. Hooks and
+the stop of a container must not wait, because the grace period runs."""
+CALLS_SHARE = 32
 
 
 def measured(runtime: Runtime) -> Runtime:
@@ -48,10 +60,20 @@ def measured(runtime: Runtime) -> Runtime:
 class _Measured:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
+        self._slots: dict[str, FairSlots] = {}
+        for names in _POOLS:
+            self._slots |= dict.fromkeys(names, slots(CALLS_SHARE))
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._runtime, name)
-        return partial(_call, OPERATIONS[name], found) if name in OPERATIONS else found
+        if name in OPERATIONS:
+            found = partial(_call, OPERATIONS[name], found)
+        return partial(_in_turn, self._slots[name], found) if name in self._slots else found
+
+
+async def _in_turn(pool: FairSlots, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any) -> Any:
+    async with pool.hold():
+        return await method(*arguments, **keywords)
 
 
 async def _call(operation: str, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any) -> Any:

@@ -9,21 +9,23 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Collection, Mapping, Sequence
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 from knarr.kits.tree import disk_usage, remove
 
 from ..host import mounts
-from ..pods.env import ConfigError, Sources
+from ..pods.env import ConfigError, Sources, environment
 from ..pods.podspec import every_container
 from ..pods.podspec import subpath as wanted_subpath
+from ..pools import Pools
 from ..runtime import Device, Mount
 from . import measure, nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
 from .claim import Claim
 from .csi.volume import CsiVolume
-from .disk_queue import DiskQueue, in_disk_thread
+from .disk_queue import WRITERS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
@@ -41,12 +43,15 @@ __all__ = [
     "teardown",
 ]
 
+SMALL_VOLUME_BYTES = 16 << 10
+"""Up to this size a volume needs no room in its namespace's share, so that tokens are always renewed."""
+
 
 class MountLost(ConfigError):
     """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
 
 
-def make(volume: Mapping[str, Any], context: Context) -> Volume:
+def make(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
     """Raises VolumeError for an unsupported volume type."""
     name = volume["name"]
     for kind in PLUGINS:
@@ -81,15 +86,16 @@ class PodVolumes:
     """All volumes of a pod. `update` replaces the pod in the context when it changes (for example its labels).
     disk: runs everything that changes the pod's directory."""
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._volumes: dict[str, Volume] = {}
+    def __init__(self, context: Context, pools: Pools | None = None) -> None:
+        self._context, self._pools = context, pools or Pools()
+        self._propagated = propagation.requested(context.pod)
+        self._volumes: dict[str, Volume | FilesVolume] = {}
         self._ready: set[str] = set()
         self.disk = DiskQueue()
 
     def update(self, context: Context) -> None:
         """Set a new revision of the same pod. The next setup checks the volumes again."""
-        self._context = context
+        self._context, self._propagated = context, propagation.requested(context.pod)
         for volume in context.pod["spec"].get("volumes") or ():
             if isinstance(self._volumes.get(volume["name"]), FilesVolume):
                 self._volumes[volume["name"]] = make(volume, context)
@@ -98,7 +104,9 @@ class PodVolumes:
         """Create or refresh the volumes concurrently, except those named in `skip`. Returns error messages by volume
         name; empty if all are ready."""
         spec = [volume for volume in self._context.pod["spec"].get("volumes") or () if volume["name"] not in skip]
-        budget = Budget()
+        budget = Budget(self._pools)
+        async with budget.computing():
+            reserved = nested.directories(self._context.pod)
 
         async def one(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
@@ -107,16 +115,38 @@ class PodVolumes:
                     if name not in self._volumes:
                         self._volumes[name] = make(volume, self._context)
                     made = self._volumes[name]
-                    await made.fetch(budget)
-                    if self._context.files:
-                        await self.disk.run(made.setup)
-            except (VolumeError, OSError, ValueError) as error:  # ValueError: a null byte in a path
+                    if isinstance(made, FilesVolume):
+                        await self._write(name, made, reserved.get(name, ()), budget)
+                    else:
+                        await made.fetch(budget)
+                        if self._context.files:
+                            await self.disk.run(made.setup)
+            except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 return str(error)
             self._ready.add(name)
             return None
 
         results = await asyncio.gather(*(one(volume) for volume in spec))
         return {v["name"]: error for v, error in zip(spec, results, strict=True) if error is not None}
+
+    async def _write(self, name: str, volume: FilesVolume, reserved: Collection[nested.Parts], budget: Budget) -> None:
+        files = await volume.files(budget)
+        size, pool = sum(len(file.data) + Budget.BYTES_PER_FILE for file in files.values()), self._pools.file_bytes
+        if reserved:
+            budget.count(sum(map(len, reserved)))
+        if not pool.request(*self._holder(name), size if size > SMALL_VOLUME_BYTES else 0):
+            share = f"at most {pool.share >> 20} MiB"
+            raise VolumeError(f"the namespace has used up its share of this node's files from API objects ({share})")
+        if self._context.files:
+            await self.disk.run(partial(volume.write, files, reserved), WRITERS)
+
+    def _holder(self, name: str) -> tuple[str, tuple[Path, str]]:
+        return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
+
+    def release(self) -> None:
+        """Give the room of the removed files back to the namespace."""
+        for name in self._volumes:
+            self._pools.file_bytes.set(*self._holder(name), 0)
 
     async def teardown(self) -> None:
         """Unmount and remove the pod's directory, after the work that has begun there. Raises OSError."""
@@ -176,6 +206,8 @@ class PodVolumes:
         """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
         Blocks. Raises ConfigError."""
         made = []
+        variables = cache(lambda: environment(self._context.pod, container, sources))
+        root_of = cache(self._root)
         for index, mount in enumerate(container.get("volumeMounts") or ()):
             if mount["name"] not in self._ready:
                 raise ConfigError(f'cannot find volume "{mount["name"]}" to mount into container "{container["name"]}"')
@@ -183,8 +215,8 @@ class PodVolumes:
             if isinstance(volume, Claim) and volume.is_block:
                 raise ConfigError(f"volume {mount['name']} has volumeMode Block, but is specified in volumeMounts")
             self._verify(mount["name"])
-            host = root = self._root(mount["name"])
-            part = wanted_subpath(self._context.pod, container, mount, sources)
+            host = root = root_of(mount["name"])
+            part = wanted_subpath(mount, variables)
             if part:
                 place = self._context.pod_dir / "volume-subpaths" / mount["name"] / container["name"] / str(index)
                 try:
@@ -233,7 +265,7 @@ class PodVolumes:
     def _root(self, name: str) -> Path:
         """Where containers get a volume from. A hostPath propagates mounts only if the host has set it up so."""
         context, volume = self._context, self._volumes[name]
-        if not context.mounts or isinstance(volume, HostPath) or not propagation.is_requested(context.pod, name):
+        if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:
             return volume.path
         try:
             return propagation.shared(volume.path, context.pod_dir / "volume-shared" / name)
@@ -241,10 +273,12 @@ class PodVolumes:
             raise ConfigError(f'cannot prepare mount propagation for volume "{name}": {error}') from None
 
     def _create_mount_points(self, container: Mapping[str, Any], made: Sequence[Mount]) -> None:
+        inside = nested.mount_points(made)
         for mount, outer in zip(container.get("volumeMounts") or (), made, strict=False):
             if isinstance(self._volumes[mount["name"]], FilesVolume):
                 try:
-                    nested.create_mount_points(outer, made)
+                    for relative, source in inside.get(outer.container_path, ()):
+                        nested.create_mount_point(outer, relative, source)
                 except (VolumeError, OSError) as error:
                     raise ConfigError(f'cannot create a mount point in volume "{mount["name"]}": {error}') from None
 

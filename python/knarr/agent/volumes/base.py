@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -11,6 +11,7 @@ from knarr._released import earlier_order
 
 from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
+from ..pools import Pools
 
 if TYPE_CHECKING:
     from .csi.manager import CsiManager
@@ -30,16 +31,32 @@ class File(NamedTuple):
 
 class Budget:
     """What the files of a pod's API volumes may still use. Items can repeat a key any number of times, and the agent
-    has all files in memory, outside the pod's limits."""
+    writes the files, outside the pod's limits."""
 
     BYTES_MAX = 256 << 20
     BYTES_PER_FILE = 1 << 10
+    ENTRIES_MAX = 20_000
 
-    def __init__(self) -> None:
-        self._left = self.BYTES_MAX
+    def __init__(self, pools: Pools) -> None:
+        self.computing = pools.loop_seconds.computing
+        self._left, self._entries = self.BYTES_MAX, 0
+        self._contents: dict[Hashable, bytes] = {}
+
+    def content(self, source: Hashable, make: Callable[[], bytes]) -> bytes:
+        """Files with the same source share their memory."""
+        if source not in self._contents:
+            self._contents[source] = make()
+        return self._contents[source]
+
+    def count(self, entries: int) -> None:
+        """Count files or directories. Raises VolumeError."""
+        self._entries += entries
+        if self._entries > self.ENTRIES_MAX:
+            raise VolumeError(f"the pod has more than {self.ENTRIES_MAX} files and directories from API objects")
 
     def file(self, data: bytes, mode: int) -> File:
         """A file that counts against the budget. Raises VolumeError."""
+        self.count(1)
         self._left -= len(data) + self.BYTES_PER_FILE
         if self._left < 0:
             raise VolumeError(f"the pod's files from API objects are larger than {self.BYTES_MAX >> 20} MiB")

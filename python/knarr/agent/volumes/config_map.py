@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -36,8 +37,13 @@ def choose(
     for item in source.get("items") or ({"key": key, "path": key} for key in chain(texts, encoded)):
         key = item["key"]
         if key in encoded or key in texts:
-            data = decode(encoded[key]) if key in encoded else texts[key].encode(errors="surrogateescape")
+            convert, text = (decode, encoded[key]) if key in encoded else (_encode, texts[key])
+            data = budget.content((convert, text), partial(convert, text))
             chosen[item["path"]] = budget.file(data, mode_of(item, default_mode))
         elif not source.get("optional"):
             raise VolumeError(f"{missing}: {key}")
     return chosen
+
+
+def _encode(text: str) -> bytes:
+    return text.encode(errors="surrogateescape")

@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Executor
 from typing import TypeVar
+
+from ..pools import threads
 
 T = TypeVar("T")
 
-THREADS_MAX = 512
-"""Two for each pod of a full node; they start on demand. A few large volumes would fill asyncio's own pool, which the
-node's network and cgroups need."""
+WAITERS = threads(128, "volumes")
+"""For calls that may hang, such as those on NFS: a share has a thread for each pod of a full node."""
+WRITERS, SCANNERS = threads(2, "volume-files"), threads(2, "disk-usage")
+"""For the files of API objects, and for measuring directories. They compete with the event loop for the interpreter."""
 
-_threads = ThreadPoolExecutor(THREADS_MAX, "volumes")
 
-
-def in_disk_thread(work: Callable[[], T]) -> asyncio.Future[T]:
+def in_disk_thread(work: Callable[[], T], pool: Executor = WAITERS) -> asyncio.Future[T]:
     """Run a blocking call whose duration depends on what a pod has written."""
-    return asyncio.get_running_loop().run_in_executor(_threads, work)
+    return asyncio.get_running_loop().run_in_executor(pool, work)
 
 
 class DiskQueue:
@@ -28,8 +29,8 @@ class DiskQueue:
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run(self, work: Callable[[], T], pool: Executor = WAITERS) -> T:
         await self._turn.acquire()
-        running = in_disk_thread(work)
+        running = in_disk_thread(work, pool)
         running.add_done_callback(lambda _: self._turn.release())
         return await asyncio.shield(running)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from ..pods.env import ConfigError, Sources, field_value, resource_value
@@ -13,15 +14,19 @@ def payload(
     source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
 ) -> dict[str, File]:
     """source: items. Raises VolumeError for an unsupported field."""
+
+    def field(path: str) -> bytes:
+        return field_value(pod, path, sources).encode(errors="surrogateescape")
+
     files = {}
     for item in source.get("items") or ():
         try:
             if ref := item.get("fieldRef"):
-                text = field_value(pod, ref["fieldPath"], sources)
+                data = budget.content(ref["fieldPath"], partial(field, ref["fieldPath"]))
             else:
                 ref = item["resourceFieldRef"]
-                text = resource_value(pod, ref.get("containerName", ""), ref, sources)
+                data = resource_value(pod, ref.get("containerName", ""), ref, sources).encode()
         except ConfigError as error:
             raise VolumeError(str(error)) from None
-        files[item["path"]] = budget.file(text.encode(errors="surrogateescape"), mode_of(item, default_mode))
+        files[item["path"]] = budget.file(data, mode_of(item, default_mode))
     return files

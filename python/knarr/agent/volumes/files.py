@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -27,17 +27,21 @@ class FilesVolume:
         self._kind, self._name, self._spec, self._context = kind, name, spec, context
         self.path: Path = context.directory(PLUGINS[kind], name)
         self._renew_at = math.inf
-        self._files: dict[str, File] = {}
 
-    async def fetch(self, budget: Budget) -> None:
+    async def files(self, budget: Budget) -> dict[str, File]:
+        """The current content. It is not kept in memory. Raises VolumeError, ConfigError."""
         mode = self._spec.get("defaultMode")
-        self._files, self._renew_at = await self._payload(MODE if mode is None else int(mode), budget)
-        atomic.check_paths(self._files)
+        files, self._renew_at = await self._payload(MODE if mode is None else int(mode), budget)
+        async with budget.computing():
+            budget.count(sum(path.count("/") for path in files))
+            atomic.check_paths(files)
+        return files
 
-    def setup(self) -> None:
+    def write(self, files: Mapping[str, File], reserved: Iterable[nested.Parts]) -> None:
+        """reserved: the directories that lead to nested mounts. Blocks. Raises VolumeError, OSError."""
         self._make()
-        nested.reserve_directories(self.path, self._name, self._context.pod)
-        atomic.write(self.path, self._files, lambda version: own(version, self._context.fs_group, read_only=True))
+        nested.reserve_directories(self.path, reserved)
+        atomic.write(self.path, files, lambda version: own(version, self._context.fs_group, read_only=True))
 
     def _make(self) -> None:
         # Secrets are never written to a disk.
@@ -56,12 +60,13 @@ class FilesVolume:
     async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
         if self._kind == "projected":
             return await projected.payload(self._spec, self._context, mode, budget)
-        sources = self._context.sources()
-        if self._kind == "configMap":
-            return config_map.payload(self._spec, sources, mode, budget), math.inf
-        if self._kind == "secret":
-            return secret.payload(self._spec, sources, mode, budget), math.inf
-        return downward_api.payload(self._spec, self._context.pod, sources, mode, budget), math.inf
+        async with budget.computing():
+            sources = self._context.sources()
+            if self._kind == "configMap":
+                return config_map.payload(self._spec, sources, mode, budget), math.inf
+            if self._kind == "secret":
+                return secret.payload(self._spec, sources, mode, budget), math.inf
+            return downward_api.payload(self._spec, self._context.pod, sources, mode, budget), math.inf
 
     def renew_at(self) -> float:
         return self._renew_at

@@ -21,47 +21,63 @@ from .atomic import DIRECTORY_MODE, MOUNT_POINT_MODE
 RUNTIME_FILES = ("/etc/hostname", "/etc/resolv.conf")
 """The runtime mounts these by itself."""
 
+Parts = tuple[str, ...]
+"""The components of a path."""
 
-def reserve_directories(volume: Path, name: str, pod: Mapping[str, Any]) -> None:
-    """Create the directories that lead to nested mounts, before the volume's files. They are then outside of the
-    versions that an update removes; the kernel would detach the mount with them. Raises OSError."""
-    host_paths = {each["name"] for each in pod["spec"]["volumes"] if "hostPath" in each}
+
+def directories(pod: Mapping[str, Any]) -> dict[str, set[Parts]]:
+    """The directories that lead to nested mounts, by volume."""
+    host_paths = {each["name"] for each in pod["spec"].get("volumes") or () if "hostPath" in each}
+    found: dict[str, set[Parts]] = {}
     for container in every_container(pod):
         mounts = {mount["mountPath"]: mount for mount in container.get("volumeMounts") or ()}
-        for outer in (path for path, mount in mounts.items() if mount["name"] == name and not _has_subpath(mount)):
-            for inner, relative in _directly_below(outer, mounts):
+        for outer, inner, relative in _nesting(mounts):
+            if not _has_subpath(mounts[outer]):
                 may_be_file = _has_subpath(mounts[inner]) or mounts[inner]["name"] in host_paths
-                parts = relative.parent.parts if may_be_file else relative.parts
-                # A container that is added later may find a key's link there. `create_mount_points` resolves it.
-                with suppress(NotADirectoryError):
-                    tree.make_directories(volume, parts, DIRECTORY_MODE)
+                found.setdefault(mounts[outer]["name"], set()).add(relative[:-1] if may_be_file else relative)
+    return found
 
 
-def create_mount_points(outer: Mount, mounts: Sequence[Mount]) -> None:
-    """Create a directory or file in `outer` for each of a container's mounts inside it. Raises VolumeError, OSError."""
+def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
+    """Create these before the volume's files. They are then outside of the versions that an update removes; the kernel
+    would detach a mount with them. Raises OSError."""
+    for parts in reserved:
+        # A container that is added later may find a key's link there. `create_mount_point` resolves it.
+        with suppress(NotADirectoryError):
+            tree.make_directories(volume, parts, DIRECTORY_MODE)
+
+
+def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | None]]]:
+    """By the container path of a mount: the mounts directly inside it, with their sources (None: the runtime's)."""
+    sources = dict.fromkeys(RUNTIME_FILES) | {mount.container_path: Path(mount.host_path) for mount in mounts}
+    found: dict[str, list[tuple[Parts, Path | None]]] = {}
+    for outer, inner, relative in _nesting(sources):
+        found.setdefault(outer, []).append((relative, sources[inner]))
+    return found
+
+
+def create_mount_point(outer: Mount, relative: Parts, source: Path | None) -> None:
+    """Create a directory or file in `outer`. Raises VolumeError, OSError."""
     volume = Path(outer.host_path).resolve()
-    is_file = dict.fromkeys(RUNTIME_FILES, True)
-    for mount in mounts:
-        source = Path(mount.host_path)
-        is_file[mount.container_path] = source.exists() and not source.is_dir()
-    for inner, relative in _directly_below(outer.container_path, is_file):
-        target = subpath.resolve(volume, str(relative)).relative_to(volume)
-        with tree.directory(volume, target.parent.parts if is_file[inner] else target.parts, DIRECTORY_MODE) as parent:
-            if is_file[inner]:
-                with suppress(FileExistsError):
-                    tree.create_file(target.name, b"", MOUNT_POINT_MODE, parent)
+    is_file = source is None or (source.exists() and not source.is_dir())
+    target = subpath.resolve(volume, "/".join(relative)).relative_to(volume)
+    with tree.directory(volume, target.parent.parts if is_file else target.parts, DIRECTORY_MODE) as parent:
+        if is_file:
+            with suppress(FileExistsError):
+                tree.create_file(target.name, b"", MOUNT_POINT_MODE, parent)
 
 
-def _directly_below(outer: str, paths: Iterable[str]) -> Iterator[tuple[str, PurePosixPath]]:
-    """The mount paths whose nearest enclosing mount is `outer`, each with its path from there."""
-    base, cleaned = _clean(outer), {_clean(path): path for path in paths}
-    for inner, path in cleaned.items():
-        if next((parent for parent in inner.parents if parent in cleaned), None) == base:
-            yield path, inner.relative_to(base)
-
-
-def _clean(path: str) -> PurePosixPath:
-    return PurePosixPath(posixpath.normpath("/" + path.lstrip("/")))
+def _nesting(paths: Iterable[str]) -> Iterator[tuple[str, str, Parts]]:
+    """For each mount path inside another: the nearest enclosing one, itself, and the way from there."""
+    cleaned = {PurePosixPath(posixpath.normpath("/" + path.lstrip("/"))).parts: path for path in paths}
+    enclosing: list[tuple[Parts, str]] = []
+    for parts, path in sorted(cleaned.items()):
+        while enclosing and parts[: len(enclosing[-1][0])] != enclosing[-1][0]:
+            enclosing.pop()
+        if enclosing:
+            outer_parts, outer = enclosing[-1]
+            yield outer, path, parts[len(outer_parts) :]
+        enclosing.append((parts, path))
 
 
 def _has_subpath(mount: Mapping[str, Any]) -> bool:

@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 from typing import Any
 
+from ..pods.env import Sources
 from ..pods.podspec import every_container
 from . import config_map, downward_api, secret
 from .base import Budget, Context, File, VolumeError
@@ -26,13 +27,7 @@ async def payload(
     sources = context.sources()
     for part in source.get("sources") or ():
         try:
-            if one := part.get("configMap"):
-                files |= config_map.payload(one, sources, default_mode, budget)
-            elif one := part.get("secret"):
-                files |= secret.payload(one, sources, default_mode, budget)
-            elif (one := part.get("downwardAPI")) is not None:
-                files |= downward_api.payload(one, context.pod, sources, default_mode, budget)
-            elif one := part.get("serviceAccountToken"):
+            if one := part.get("serviceAccountToken"):
                 seconds = int(one.get("expirationSeconds") or TOKEN_SECONDS)
                 token = await context.token(one.get("audience") or "", seconds)
                 renew_at = min(renew_at, token.renew_at)
@@ -40,12 +35,25 @@ async def payload(
                 private = user is not None or context.fs_group is not None
                 files[one["path"]] = File(token.value.encode(), 0o600 if private else default_mode, user)
             else:
-                errors.append(f"unsupported projection source: {', '.join(part) or 'none'}")
+                async with budget.computing():
+                    files |= _files(part, context.pod, sources, default_mode, budget)
         except VolumeError as error:
             errors.append(str(error))
     if errors:
         raise VolumeError(errors[0] if len(errors) == 1 else "[" + ", ".join(errors) + "]")
     return files, renew_at
+
+
+def _files(
+    part: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
+) -> dict[str, File]:
+    if one := part.get("configMap"):
+        return config_map.payload(one, sources, default_mode, budget)
+    if one := part.get("secret"):
+        return secret.payload(one, sources, default_mode, budget)
+    if (one := part.get("downwardAPI")) is not None:
+        return downward_api.payload(one, pod, sources, default_mode, budget)
+    raise VolumeError(f"unsupported projection source: {', '.join(part) or 'none'}")
 
 
 def only_user(pod: Mapping[str, Any]) -> int | None:

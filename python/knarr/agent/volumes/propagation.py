@@ -14,17 +14,19 @@ from ..host import mounts
 from ..pods.podspec import every_container
 
 
-def is_requested(pod: Mapping[str, Any], volume: str) -> bool:
-    return any(
-        mount["name"] == volume and mount.get("mountPropagation") in ("HostToContainer", "Bidirectional")
+def requested(pod: Mapping[str, Any]) -> set[str]:
+    """The names of the volumes that need it."""
+    return {
+        mount["name"]
         for container in every_container(pod)
         for mount in container.get("volumeMounts") or ()
-    )
+        if mount.get("mountPropagation") in ("HostToContainer", "Bidirectional")
+    }
 
 
 def shared(volume: Path, place: Path) -> Path:
     """The volume on a shared mount: itself, or a bind mount at `place`. Repeating it is harmless. Raises OSError."""
-    if not mounts.mount_points(place):
+    if not mounts.is_mount_point(place):
         if not volume.is_dir() or mounts.is_shared(volume):
             return volume
         place.mkdir(parents=True, exist_ok=True)

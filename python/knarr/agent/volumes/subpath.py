@@ -88,10 +88,11 @@ def _bind_descriptor(descriptor: int, place: Path) -> None:
     """A mount from an earlier start of the container is kept only if it shows the same file: when an object changes,
     its files are replaced and the old ones deleted."""
     source = os.fstat(descriptor)
-    if mounts.mount_points(place):
+    if mounts.is_mount_point(place):
         if os.path.samestat(place.stat(), source):
             return
-        mounts.unmount_below(place)
+        while mounts.is_mount_point(place):
+            mounts.unmount(str(place))
     if place.is_dir():
         place.rmdir()
     else:

@@ -7,9 +7,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.shares import FairSlots
+
+from ...pools import slots
 from ..base import VolumeError
 
 CALL_SECONDS = 120.0
+CALLS_SHARE = 32
 _UNCERTAIN = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
 
 
@@ -42,9 +46,11 @@ class Driver:
     node_id: str
     volumes_max: int = 0
     topology: Mapping[str, str] = field(default_factory=dict)
+    _calls: FairSlots = field(default_factory=lambda: slots(CALLS_SHARE), compare=False, repr=False)
 
     async def call(self, method: str, **request: Any) -> dict[str, Any]:
-        return await call(self.socket, method, request)
+        async with self._calls.hold():
+            return await call(self.socket, method, request)
 
     async def capabilities(self) -> frozenset[str]:
         """Not cached, because the driver can be replaced without a new registration."""

@@ -1,0 +1,130 @@
+"""The node's heartbeat. It has its own thread and connection, so that a busy agent does not count as a dead one.
+
+An agent whose event loop has stopped runs no pods either. So the heartbeat pauses when the loop has made no progress
+for the grace period, and the cluster then treats the node as lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+import time
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Any
+
+from knarr.client import AlreadyExists, ApiError, Conflict, Connection, HttpClient, NotFound, Resource
+from knarr.kits.tasks import report_failure, report_healthy
+
+from ..config import AgentConfig
+from ..pools import USER_AGENT
+
+log = logging.getLogger(__name__)
+
+LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
+LEASE_NAMESPACE = "kube-node-lease"
+HOLDER_ADDRESS = "knarr.dev/address"
+"""The annotation of a Lease with the address of the host that has the name."""
+LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
+STALL_SECONDS = 50.0
+"""The node controller's grace period."""
+REQUEST_SECONDS = 10.0
+RETRY_SECONDS = 2.0
+FAILURES_MAX = 10
+"""Renewals that may fail in a row before the node reports it."""
+
+
+class Heartbeat:
+    """node_uid(): that of the Node, or "" while there is none. It is called in the heartbeat's thread."""
+
+    def __init__(self, config: AgentConfig, node_uid: Callable[[], str]) -> None:
+        self._config, self._node_uid = config, node_uid
+        self._lease: dict[str, Any] | None = None
+        self._renewing = threading.Lock()
+        self._progress_at = 0.0
+        self._problem = ""
+
+    @asynccontextmanager
+    async def exclusively(self) -> AsyncIterator[None]:
+        """No other renewal is in progress or begins."""
+        while True:  # blocking would stop the caller's event loop
+            if self._renewing.acquire(blocking=False):
+                break
+            await asyncio.sleep(0.1)
+        try:
+            yield
+        finally:
+            self._renewing.release()
+
+    async def run(self, connection: Connection) -> None:
+        """Runs in the agent's event loop, and notes its progress."""
+        self._progress_at = time.monotonic()
+        loop = asyncio.new_event_loop()
+        renewals = loop.create_task(self._keep_renewing(connection))
+        thread = threading.Thread(target=lambda: loop.run_until_complete(asyncio.wait((renewals,))), name="node-lease")
+        thread.start()
+        try:
+            while not renewals.done():
+                await asyncio.sleep(RETRY_SECONDS)
+                self._progress_at = time.monotonic()
+                if problem := self._problem:
+                    report_failure(problem)
+                elif not renewals.done():
+                    report_healthy()
+            renewals.result()
+        finally:
+            loop.call_soon_threadsafe(renewals.cancel)
+            thread.join()
+            loop.close()
+
+    async def _keep_renewing(self, connection: Connection) -> None:
+        failures = 0
+        async with HttpClient(connection, user_agent=USER_AGENT) as client:
+            client.timeout_seconds = REQUEST_SECONDS
+            while True:
+                try:
+                    pause = await self._round(client)
+                    failures, self._problem = 0, ""
+                except (NotFound, Conflict, AlreadyExists):  # somebody else has changed it
+                    self._lease, pause = None, 0.2
+                except ApiError as error:
+                    log.warning("could not renew the lease: error=%s", error)
+                    failures, pause = failures + 1, RETRY_SECONDS
+                    if failures >= FAILURES_MAX:
+                        self._problem = f"could not renew the lease: {error}"
+                await asyncio.sleep(pause)
+
+    async def _round(self, client: HttpClient) -> float:
+        """Returns the seconds until the next one."""
+        if (stalled := time.monotonic() - self._progress_at) > STALL_SECONDS:
+            log.error("the agent makes no progress, so its lease is not renewed: seconds=%d", stalled)
+            return RETRY_SECONDS
+        if uid := self._node_uid():
+            async with self.exclusively():
+                await self._renew(client, uid)
+        else:
+            self._lease = None
+        return LEASE_PERIOD_SECONDS
+
+    async def _renew(self, client: HttpClient, node_uid: str) -> None:
+        name = self._config.node_name
+        now = time.time_ns() // 1000
+        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(now // 1_000_000)) + f".{now % 1_000_000:06d}Z"
+        spec = {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": stamp}
+        owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": node_uid}
+        if self._lease is None:
+            try:
+                self._lease = await client.get(LEASES, name, LEASE_NAMESPACE)
+            except NotFound:
+                new = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
+                body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": new, "spec": spec}
+                self._lease = await client.create(LEASES, body, LEASE_NAMESPACE)
+                return
+        # a Lease that was created when this host joined has no owner yet
+        metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
+        if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
+            metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
+        metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
+        body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
+        self._lease = await client.update(LEASES, name, body, LEASE_NAMESPACE)

@@ -1,0 +1,59 @@
+"""How large a pod may be for a node. The API accepts larger ones, as Kubernetes does; they start no containers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from ..pools import Pools
+from .podspec import every_container, referenced
+
+REASON = "NodeLimitExceeded"
+CONTAINERS_MAX = 250
+VOLUMES_MAX = 1000
+MOUNTS_MAX = 10_000
+REFERENCES_MAX = 1000
+TOKENS_MAX = 100
+
+
+class PodSize:
+    """excess: which limit of one pod it is beyond, or ""."""
+
+    def __init__(self, pod: Mapping[str, Any]) -> None:
+        self._holder = pod["metadata"]["namespace"], pod["metadata"]["uid"]
+        containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
+        mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]
+        sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
+        counts = (
+            ("containers", len(containers), CONTAINERS_MAX),
+            ("volumes", len(volumes), VOLUMES_MAX),
+            ("volume mounts", len(mounts), MOUNTS_MAX),
+            ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in referenced(pod)), REFERENCES_MAX),
+            ("projected tokens", sum("serviceAccountToken" in source for source in sources), TOKENS_MAX),
+        )
+        beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
+        self.excess = next(beyond, "")
+        self._containers = len(containers)
+        self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
+
+    def reserve(self, pools: Pools) -> str:
+        """Take the pod's part of its namespace's shares, all or nothing. Returns why it cannot have it, or ""."""
+        if self.excess:
+            return self.excess
+        namespace, uid = self._holder
+        needs = ("containers", pools.containers, self._containers), ("mounts", pools.mounts, self._host_mounts)
+        for what, pool, amount in needs:
+            if not pool.fits(namespace, amount - pool.held(namespace, uid)):
+                return f"the namespace has used up its share of this node's {what} (at most {pool.share})"
+        self.adopt(pools)
+        return ""
+
+    def adopt(self, pools: Pools) -> None:
+        """Count a pod that is already running, whether or not it fits. One with an excess costs only itself."""
+        if not self.excess:
+            pools.containers.set(*self._holder, self._containers)
+            pools.mounts.set(*self._holder, self._host_mounts)
+
+    def release(self, pools: Pools) -> None:
+        pools.containers.set(*self._holder, 0)
+        pools.mounts.set(*self._holder, 0)

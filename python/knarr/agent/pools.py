@@ -1,0 +1,65 @@
+"""What the pods of a node share, and how much of it one namespace gets. Most pools have room for four shares.
+
+A pod's worker names its namespace as the tenant of all its tasks (knarr.kits.shares).
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from knarr.client import Connection, HttpClient
+from knarr.client.protocol import Object
+from knarr.kits.shares import FairAmounts, FairRate, FairSlots, FairThreads
+
+USER_AGENT = "knarr-agent"
+SHARES = 4
+WATCHES_SHARE, WATCHES_MIN = 2000, 8
+"""The API server allows a node 10,000 watches."""
+CONTAINERS_PER_POD, MOUNTS_PER_POD = 10, 100
+"""A share is this for each pod of a full node. Linux allows 100,000 mounts."""
+
+
+class Pools:
+    """memory: the host's, in bytes. max_pods: the node's capacity."""
+
+    def __init__(self, memory: int = 0, max_pods: int = 110) -> None:
+        pods = max(max_pods, 110)
+        self.watches = FairAmounts(SHARES * WATCHES_SHARE, WATCHES_SHARE, WATCHES_MIN)
+        self.object_bytes = _amounts(max(64 << 20, memory // 32))
+        self.file_bytes = _amounts(max(256 << 20, memory // 16))
+        self.containers = _amounts(CONTAINERS_PER_POD * pods)
+        self.mounts = _amounts(MOUNTS_PER_POD * pods)
+        self.loop_seconds = FairRate(1 / SHARES, burst=2.0)
+        self.creations = slots(8)
+        self.probe_rate = FairRate(3 * pods, burst=10 * pods)
+        self.network_probes = slots(256)
+        self.exec_probes = slots(32)
+
+
+def _amounts(share: int) -> FairAmounts:
+    return FairAmounts(SHARES * share, share, share // 64)
+
+
+def slots(share: int) -> FairSlots:
+    return FairSlots(SHARES * share, share)
+
+
+def threads(share: int, name: str) -> FairThreads:
+    return FairThreads(SHARES * share, share, name)
+
+
+class FairClient(HttpClient):
+    """Keeps a namespace's statuses, tokens and reads from using up the 500 requests that a node may have in progress.
+    share: of concurrent requests, without watches."""
+
+    def __init__(self, connection: Connection, share: int) -> None:
+        super().__init__(connection, user_agent=USER_AGENT)
+        self._slots = slots(share)
+
+    async def call(self, *arguments: Any, **keywords: Any) -> Object:
+        async with self._slots.hold():
+            return await super().call(*arguments, **keywords)
+
+    async def request(self, *arguments: Any, **keywords: Any) -> bytes:
+        async with self._slots.hold():
+            return await super().request(*arguments, **keywords)
