@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from knarr.client.errors import ApiError
 from knarr.client.events import Event
 from knarr.kits import netns
 from knarr.network import enforcer as enforcement
@@ -232,6 +233,33 @@ async def test_peers_are_watched_while_a_policy_of_a_local_pod_names_them(
     local.clear()
     await enforcer.step()
     assert not enforcer.peers.scopes and "10.244.7.2" not in table()
+
+
+@pytest.mark.parametrize(("code", "stays"), [(429, False), (403, False), (503, True), (0, True)])
+async def test_peers_are_not_allowed_while_the_server_rejects_their_watch(
+    nft: Nft, monkeypatch: pytest.MonkeyPatch, code: int, stays: bool
+) -> None:
+    async def is_allowed_after(error: ApiError | None) -> bool:
+        running.watch.informer.error = error
+        running.watch.informer.failures += 1
+        await enforcer.step()
+        return "10.244.7.2" in nft.run("list table ip knarr-policies")
+
+    monkeypatch.setattr("knarr.network.watches.REJECTED_SECONDS_MAX", 0.0)
+    server = PodServer(item("peer", status={"podIPs": [{"ip": "10.244.7.2"}]}))
+    local = [LocalPod(item("own", spec={}), "sandbox", ("10.244.0.2",))]
+    enforcer = Enforcer(server, Mock(), "here", nft, PODS, LocalPods(lambda: local, Path()))
+    deliver(enforcer.namespaces)
+    deliver(enforcer.pods)
+    rule = {"from": [{"podSelector": {"matchLabels": {SERVICE_NAME: "peer"}}}]}
+    deliver(enforcer.policies, item("db", spec={"ingress": [rule]}))
+    await enforcer.step()
+    (running,) = enforcer.peers._running.values()
+    assert await is_allowed_after(Mock(code=code)), "one rejection after an outage changes nothing"
+    assert await is_allowed_after(Mock(code=code)) == stays
+    assert await is_allowed_after(Mock(code=0)) == stays, "an outage does not bring lost peers back"
+    assert await is_allowed_after(None)
+    enforcer.peers.pause()
 
 
 def test_a_pod_does_not_start_while_the_policies_are_unknown(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:

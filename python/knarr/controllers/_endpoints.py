@@ -6,6 +6,7 @@ Source: kubernetes `pkg/controller/util/endpoint/controller_utils.go`, `k8s.io/e
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -93,25 +94,32 @@ def belongs(pod: Pod, service: Service, *, terminating: bool) -> bool:
     return pod.deleted is None or terminating or bool(service.not_ready_too)
 
 
-def port_number(service_port: dict[str, Any], pod: Pod) -> int | None:
-    """The pod's port for a service port; None if the pod has no port with that name."""
-    target = service_port.get("targetPort") or service_port.get("port") or 0
-    if isinstance(target, int):
-        return target
-    protocol = service_port.get("protocol", "TCP")
-    sidecars = [container for container in pod.inits or [] if container.get("restartPolicy") == "Always"]
-    for container in [*(pod.containers or []), *sidecars]:
-        for port in container.get("ports") or []:
-            if port.get("name") == target and port.get("protocol", "TCP") == protocol:
-                return int(port["containerPort"])
-    return None
+class PortTexts:
+    """The ports of pods as endpoints of one Service, as JSON. Pods with the same numbers share the work."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._targets = {(port.get("targetPort"), port.get("protocol", "TCP")) for port in service.ports or []}
+        self._texts: dict[frozenset[tuple[tuple[str, str], int]], str] = {}
+
+    def of(self, pod: Pod) -> str:
+        sidecars = [container for container in pod.inits or [] if container.get("restartPolicy") == "Always"]
+        numbers: dict[tuple[str, str], int] = {}
+        for container in [*(pod.containers or []), *sidecars]:
+            for port in container.get("ports") or []:
+                if (name := (port.get("name", ""), port.get("protocol", "TCP"))) in self._targets:
+                    numbers.setdefault(name, int(port["containerPort"]))
+        if (key := frozenset(numbers.items())) not in self._texts:
+            self._texts[key] = json.dumps(_ports(self._service, numbers))
+        return self._texts[key]
 
 
-def ports_of(service: Service, pod: Pod) -> list[Object]:
-    """The ports of a pod as an endpoint of the service."""
+def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object]:
+    """numbers: of a pod's ports, by name and protocol."""
     ports = []
     for given in service.ports or []:
-        number = port_number(given, pod)
+        target = given.get("targetPort") or given.get("port") or 0
+        number = target if isinstance(target, int) else numbers.get((target, given.get("protocol", "TCP")))
         if number is None:
             continue
         port: Object = {"name": given.get("name", ""), "protocol": given.get("protocol", "TCP"), "port": number}
@@ -130,10 +138,9 @@ def named(pod: Pod, service: Service) -> str:
     return pod.hostname if pod.hostname and pod.subdomain == service.name else ""
 
 
-def same_ports(given: list[Object] | None, wanted: list[Object]) -> bool:
-    """Whether two lists of slice ports are equivalent, ignoring their order and explicit defaults."""
-
-    def key(port: Object) -> tuple[Any, ...]:
-        return (port.get("name") or "", port.get("protocol") or "TCP", port.get("port"), port.get("appProtocol") or "")
-
-    return sorted(map(key, given or []), key=str) == sorted(map(key, wanted), key=str)
+def ports_key(ports: list[Object] | None) -> frozenset[tuple[Any, ...]]:
+    """Equal for equivalent lists of slice ports, whatever their order and explicit defaults."""
+    return frozenset(
+        (port.get("name") or "", port.get("protocol") or "TCP", port.get("port"), port.get("appProtocol") or "")
+        for port in ports or ()
+    )

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
-from knarr.controllers._endpoints import POD_FIELDS, Pod, Service, belongs, changed_at, named, ports_of, target
+from knarr.controllers._endpoints import POD_FIELDS, Pod, PortTexts, Service, belongs, changed_at, named, target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import ENDPOINTS, PODS, SERVICES, split
 from knarr.controllers.runtime.plan import Plan, Write
@@ -76,16 +76,17 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
         if belongs(pod, service, terminating=False) and pod.address(family)
     ]
     pods.sort(key=lambda pod: (not pod.is_ready, pod.name))
+    texts = PortTexts(service)
     for pod in pods[:_MAX]:
-        ports = ports_of(service, pod)
-        if not ports and not service.headless:
+        ports_text = texts.of(pod)
+        if ports_text == "[]" and not service.headless:
             continue
         address: Object = {"ip": pod.address(family), "targetRef": target(pod)}
         if pod.node:
             address["nodeName"] = pod.node
         if named(pod, service):
             address["hostname"] = named(pod, service)
-        ready, not_ready = groups.setdefault(json.dumps(ports), ([], []))
+        ready, not_ready = groups.setdefault(ports_text, ([], []))
         if pod.is_ready or service.not_ready_too:
             ready.append(address)
         elif _shown(pod):

@@ -19,12 +19,12 @@ from knarr.client.protocol import Object
 from knarr.controllers._endpoints import (
     POD_FIELDS,
     Pod,
+    PortTexts,
     Service,
     belongs,
     changed_at,
     named,
-    ports_of,
-    same_ports,
+    ports_key,
     target,
 )
 from knarr.controllers._topology import Node, NoHints, assign, zone_shares
@@ -94,9 +94,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
     marks = (labels, changed_at(service, pods))
     taken: set[str] = set()
+    by_ports: dict[object, list[Slice]] = {}
+    for row in slices:
+        by_ports.setdefault((row.family, ports_key(row.ports)), []).append(row)
     for (family, ports_text), endpoints in sorted(wanted.items(), key=lambda item: (item[0][0] != "IPv4", item[0])):
         ports = json.loads(ports_text)
-        fitting = [row for row in slices if row.family == family and same_ports(row.ports, ports)]
+        fitting = by_ports.get((family, ports_key(ports)), [])
         taken.update(row.uid for row in fitting)
         _settle(plan, service, family, ports, endpoints, fitting, marks)
     plan.writes += [_delete(row) for row in slices if row.uid not in taken]
@@ -113,8 +116,9 @@ def _wanted(views: Views, service: Service, pods: list[Pod]) -> dict[tuple[str, 
     """Endpoints by pod uid, for each family and set of ports. A family without pods has one empty set."""
     families = service.families or ["IPv4"]
     wanted: dict[tuple[str, str], dict[str, Object]] = {}
+    texts = PortTexts(service)
     for pod in pods:
-        ports = json.dumps(ports_of(service, pod))
+        ports = texts.of(pod)
         for family in families:
             address = pod.address(family)
             if address:

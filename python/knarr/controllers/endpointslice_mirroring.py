@@ -14,7 +14,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
-from knarr.controllers._endpoints import CHANGED, Service, same_ports
+from knarr.controllers._endpoints import CHANGED, Service, ports_key
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import ENDPOINT_SLICES, ENDPOINTS, SERVICES, controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -81,26 +81,28 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     groups, skipped = _groups(found.subsets or [])
     new: list[_Group] = []
+    by_ports = {(row.family, ports_key(row.ports)): row for row in reversed(left)}
+    unused: dict[str | None, dict[str, Slice]] = {}
+    for each in reversed(left):
+        unused.setdefault(each.family, {})[each.name] = each
     for group in groups:
-        row = next((row for row in left if row.family == group.family and same_ports(row.ports, group.ports)), None)
+        row = by_ports.pop((group.family, ports_key(group.ports)), None)
         if row is None:
             new.append(group)
             continue
-        left.remove(row)
+        del unused[row.family][row.name]
         if not _holds(row, found, group):
             plan.writes.append(_update(row, found, group))
     for group in new:
         # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. Its address family cannot
         # change.
-        row = next((row for row in left if row.family == group.family), None)
-        if row is not None:
-            left.remove(row)
-            plan.writes.append(_update(row, found, group))
+        if spare := unused.get(group.family):
+            plan.writes.append(_update(spare.popitem()[1], found, group))
             continue
         body = _body(found, group)
         body["metadata"]["generateName"] = f"{name}-"
         plan.writes.append(Write("create", ENDPOINT_SLICES, namespace, body=body))
-    plan.writes += [_delete(row) for row in left]
+    plan.writes += [_delete(row) for rows in unused.values() for row in reversed(rows.values())]
     if skipped and plan.writes:
         text = f"A max of {_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
         regarding = reference(ENDPOINTS, namespace, name, found.uid)
@@ -116,16 +118,17 @@ def _mirrored(found: Endpoints) -> bool:
 
 def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
     """(the wanted slices, how many addresses exceed the limit). Subsets with the same ports are combined."""
-    groups: dict[str, _Group] = {}
+    groups: dict[tuple[str, str], _Group] = {}
     skipped = 0
     for subset in subsets:
         ports = [_port(port) for port in subset.get("ports") or []]
         ports.sort(key=lambda port: json.dumps(port, sort_keys=True))
+        ports_text = json.dumps(ports, sort_keys=True)
         for field, ready in (("addresses", True), ("notReadyAddresses", False)):
             for address in subset.get(field) or []:
                 ip = parse_address(address["ip"])
                 family = f"IPv{ip.version}"
-                group = groups.setdefault(f"{family} {json.dumps(ports, sort_keys=True)}", _Group(family, ports, {}))
+                group = groups.setdefault((family, ports_text), _Group(family, ports, {}))
                 if len(group.endpoints) >= _MAX and str(ip) not in group.endpoints:
                     skipped += 1
                     continue

@@ -24,7 +24,7 @@ same holds for a LoadBalancer if it has an endpoint on this node.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
@@ -320,6 +320,28 @@ class Difference:
 
     def __bool__(self) -> bool:
         return bool(self.delete or self.add or self.chains)
+
+
+def split_by_port(changes: Difference, size: int) -> list[Difference]:
+    """Parts of about this many elements, for the table of Services. Each port of an address changes in one part."""
+    if len(changes.delete) + len(changes.add) <= size:
+        return [changes]
+
+    def port(key: str) -> str:
+        return key.partition(" . 0x")[0]
+
+    counts = Counter(port(each[1]) for each in (*changes.add, *changes.delete))
+    parts, part_of, filled = [Difference(chains=changes.chains, maps=changes.maps)], dict[str, Difference](), 0
+    for each, count in counts.items():
+        if filled >= size:
+            parts.append(Difference())
+            filled = 0
+        part_of[each], filled = parts[-1], filled + count
+    for deleted in changes.delete:
+        part_of[port(deleted[1])].delete.append(deleted)
+    for added in changes.add:
+        part_of[port(added[1])].add.append(added)
+    return parts
 
 
 def difference(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wanted: Elements) -> Difference:

@@ -9,16 +9,18 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import time
+from collections.abc import Iterator
 
 from knarr.client import ApiError, Client, Resource
 from knarr.kits.tasks import Backoff, Latch
 from knarr.network import kernel
-from knarr.network.attachments import LocalPod, LocalPods
+from knarr.network.attachments import LocalPods
 from knarr.network.elements import Elements
 from knarr.network.nft import HINT, Nft, PolicyTable
-from knarr.network.peer_watches import LIST_SECONDS_MAX, PeerWatches
-from knarr.network.policies import Pod, State, pod_at
+from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.peer_watches import PeerWatches
+from knarr.network.policies import Pod, pod_at
+from knarr.network.policy_state import State
 from knarr.network.port_guard import PortGuardTable, port_elements
 from knarr.network.reconcile import reconcile
 from knarr.network.scopes import Scope
@@ -58,10 +60,12 @@ class Enforcer:
         self._state = state = State(node)
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
-        self._waiting: set[asyncio.Event] = set()
+        self._waiting: dict[asyncio.Event, str] = {}
+        self._alarm = Alarm(state.pacer, changed.set)
+        self._sandboxes: dict[str, tuple[Object, Pod]] = {}
         self._client, self._record, self._own_network = client, record, own_network
         self._has_applied = False
-        self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy)
+        self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy, pacer=Pacer())
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
         self.pods = Watch(
@@ -99,13 +103,18 @@ class Enforcer:
         self._state.remove_pod(key)
 
     def _watch_peers(self, scope: Scope) -> Watch:
-        name = f"{scope.namespace}/{scope.labels}"
+        name = scope.name
+
+        def put(pod: Object, _warn: Warn) -> bool:
+            self.peers.count_copies(scope, (pod["metadata"]["namespace"], pod["metadata"]["name"]))
+            return self._state.put_peer(name, pod)
+
         return Watch(
             self._client,
             PODS,
             self._record,
             self._changed,
-            lambda item, _warn: self._state.put_peer(name, item),
+            put,
             lambda key: self._state.remove_pod((*key, name)),
             namespace=scope.namespace,
             label_selector=scope.labels,
@@ -122,7 +131,7 @@ class Enforcer:
     async def _run(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.policies.informer.run())
-            await self.policies.informer.synced.wait()
+            await self.policies.wait_listed()
             tasks.create_task(reconcile(self.step, HINT, self._changed))
             await self._needs_pods.wait()
             tasks.create_task(self.namespaces.informer.run())
@@ -136,13 +145,14 @@ class Enforcer:
         found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
         if not found:  # it uses the host's network
             return
+        namespace = found[0].pod["metadata"]["namespace"]
         if new:
-            await self._catch_up(found[0].pod["metadata"]["namespace"])
+            await self._catch_up(namespace)
         if self.policies.informer.synced.is_set() and not self._is_needed():
             return
         sandboxes = {each.sandbox_id for each in found}
         applied = asyncio.Event()
-        self._waiting.add(applied)
+        self._waiting[applied] = namespace
         self._changed.set()
         try:
             async with asyncio.timeout(SECURE_SECONDS_MAX):
@@ -150,7 +160,7 @@ class Enforcer:
         except TimeoutError:
             raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
         finally:
-            self._waiting.discard(applied)
+            del self._waiting[applied]
         unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
         if unguarded and self._own_network and self._state.policies:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
@@ -173,8 +183,7 @@ class Enforcer:
         except ApiError as error:
             return f"they cannot be listed: {error}"
         for meta in (item["metadata"] for item in listed["items"]):
-            known = self.policies.sink.versions.get((namespace, meta["name"]))
-            if known is None or int(known.resource_version) < int(meta["resourceVersion"]):
+            if not self.policies.has_handled((namespace, meta["name"]), meta["resourceVersion"]):
                 return f"the node has not received the policy {meta['name']}"
         return ""
 
@@ -197,9 +206,9 @@ class Enforcer:
             self._needs_pods.set()
             await self.namespaces.informer.synced.wait()
             await self.pods.informer.synced.wait()
-        waiting = list(self._waiting)
+        waiting = dict(self._waiting)
         if needed:
-            await self._enforce()
+            await self._enforce(set(waiting.values()))
         else:
             self._state.settle().forget_changes()
             self.peers.set_needed(set())
@@ -208,29 +217,43 @@ class Enforcer:
         for applied in waiting:
             applied.set()
 
-    async def _enforce(self) -> None:
+    async def _enforce(self, starting: set[str]) -> None:
         """Rules wait a moment for their peers, so that a new policy does not drop allowed connections at first. The
-        table of the previous process stays until all peers are known."""
-        deadline = time.monotonic() + LIST_SECONDS_MAX
+        table of the previous process stays until all peers are known. starting: the namespaces whose pods wait."""
+        state = self._state
         while True:
-            self._state.set_running(map(self._running, self._local.pods()))
-            desired = self._state.settle()
-            self.peers.set_needed(self._state.scopes)
-            if not self._has_applied and self.peers.unlisted():
-                if not await self.peers.wait():
-                    await asyncio.sleep(1.0)
-            elif time.monotonic() > deadline or not await self.peers.wait():
+            state.set_running(self._running_pods())
+            state.set_lost_watches(self._lost_watches())
+            await run_in_turns(state.settle_round(starting))
+            self.peers.set_needed(state.scopes)
+            await self.peers.wait()
+            if self._has_applied or not self.peers.unlisted():
                 break
-        ports = port_elements(self._local.attachments(), self._state.isolated)
-        touched = await self._table.follow(desired)
+            await asyncio.sleep(1.0)
+        await run_in_turns(state.settle_peers())
+        self._alarm.set(state.dirty)
+        self.policies.report_conflicts(state.problems)
+        ports = port_elements(self._local.attachments(), state.isolated)
+        touched = await self._table.follow(state.desired)
         if touched := touched + await asyncio.to_thread(self._guard_ports, ports):
             log.info("network policies applied: %d elements changed", touched)
 
-    def _running(self, local: LocalPod) -> Pod:
+    def _lost_watches(self) -> set[str]:
+        """Without the labels of the namespaces or of this node's pods, no selection of peers is certain."""
+        if self.namespaces.is_lost() or self.pods.is_lost():
+            return {"", *(scope.name for scope in self.peers.scopes)}
+        return {scope.name for scope in self.peers.lost()}
+
+    def _running_pods(self) -> Iterator[Pod]:
         """Prefers our copy of the labels, because their change may have woken us before the agent saw it."""
-        meta, pod = local.pod["metadata"], pod_at(local.pod, local.address, here=True)
-        uid, labels = self._labels.get((meta["namespace"], meta["name"]), ("", {}))
-        return pod._replace(labels=labels) if uid == meta["uid"] else pod
+        known, self._sandboxes = self._sandboxes, {}
+        for local in self._local.pods():
+            item, pod = known.get(local.address, (None, None))
+            if pod is None or item is not local.pod:
+                pod = pod_at(local.pod, local.address, here=True)
+            self._sandboxes[local.address], meta = (local.pod, pod), local.pod["metadata"]
+            uid, labels = self._labels.get((meta["namespace"], meta["name"]), ("", {}))
+            yield pod._replace(labels=labels) if uid == meta["uid"] and not self.pods.informer.error else pod
 
     def _guard_ports(self, ports: Elements) -> int:
         touched = self._ports.apply(ports)

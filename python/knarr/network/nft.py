@@ -30,6 +30,7 @@ from knarr.network.elements import (
     Difference,
     Elements,
     difference,
+    split_by_port,
 )
 from knarr.network.nft_monitor import Monitor
 from knarr.network.policies import NAMED
@@ -45,6 +46,8 @@ LOCK = threading.RLock()
 """libnftables has global state, so only one thread may use it at a time."""
 # the elements of a transaction are sent in pieces, because the kernel limits the size of a message
 ELEMENTS_PER_COMMAND = 500
+# libnftables needs two kilobytes for each element of a transaction
+ELEMENTS_PER_TRANSACTION = 5000
 # Unused chains and sets are deleted when so many names, or so much text of rules, have been added.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
 LOOPBACK_GUARD = """
@@ -200,7 +203,7 @@ class Table(ABC):
                 self._delete_unused(*desired.in_use())
                 release_memory()
             elif count > ELEMENTS_PER_COMMAND:
-                release_memory()  # libnftables has freed about a kilobyte for each element
+                release_memory()
             return count
 
     def _delete_unused(self, chains: set[Chain], maps: set[str]) -> None:
@@ -290,6 +293,10 @@ class ServiceTable(ClusterTable):
 
     def base(self) -> list[str]:
         return base(self.cluster_cidr)
+
+    def _write(self, changes: Difference) -> int:
+        """The whole table must be loaded at once, or Services would be missing for a moment."""
+        return sum(map(super()._write, split_by_port(changes, ELEMENTS_PER_TRANSACTION) if self.loaded else [changes]))
 
     def declaration(self, name: str) -> str:
         """The default timeout is there because nftables 1.0.2 ignores the one in a rule. Without a size, the kernel

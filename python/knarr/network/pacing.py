@@ -17,7 +17,7 @@ CPU_SHARE = 0.1
 BURST_CPU_SECONDS = 2.0
 TURN_SECONDS = 0.02
 """How long a task computes before it lets the others run."""
-ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 20e-6, 100e-6
+ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 30e-6, 100e-6
 """About what libnftables and the kernel need. One transaction serves many namespaces, so it cannot be measured."""
 
 
@@ -45,6 +45,15 @@ class Pacer:
             yield
         finally:
             self.charge(namespace, self._cpu_clock() - began)
+
+    def charging_steps(self, namespace: str, steps: Iterable[None]) -> Iterator[None]:
+        """Charges the time of a generator, but not that between its steps."""
+        used, began = 0.0, self._cpu_clock()
+        for _ in steps:
+            used += self._cpu_clock() - began
+            yield
+            began = self._cpu_clock()
+        self.charge(namespace, used + self._cpu_clock() - began)
 
 
 def _context(namespace: str) -> Context:

@@ -18,49 +18,64 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from functools import lru_cache
+from dataclasses import dataclass
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network
+from itertools import product
 from typing import Any, NamedTuple
 
-from knarr.network.elements import Desired, Elements
-from knarr.network.scopes import Scope, reduced, scopes_in, selector_text
-from knarr.network.values import Warn, ignore, parse_address, parse_each, parse_network, parse_port, parse_protocol
-from knarr.pods import selects
+from knarr.network.label_selector import LabelSelector
+from knarr.network.values import (
+    Warn,
+    ignore,
+    parse_address,
+    parse_each,
+    parse_ipv4_range,
+    parse_network,
+    parse_port,
+    parse_protocol,
+)
 
 Object = dict[str, Any]
-Key = tuple[str, str]
 PodKey = tuple[str, ...]
 """Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
 INGRESS, EGRESS = "ingress", "egress"
 NAMED = "ip daddr . meta l4proto . th dport"
 ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
-RANGES_PER_RULE = 50
+RANGES_PER_RULE, RULES_PER_LIST = 15, 10
+"""A list of addresses or ports in a rule is a set of its own, and the kernel needs quadratic time to create many."""
+LISTED_PORTS_MIN, LISTED_PORTS_MAX = 5, 500
+"""Fewer ports get a rule each. More get several lists, because filling one takes quadratic time too."""
+KEYS_PER_SET = 10
 RULES_MAX = 5_000
 """Per direction of a policy. Peers and ports multiply, so a small policy could keep a node busy for hours."""
 
 
 class Pod(NamedTuple):
-    """A pod with an address of its own. here: it runs on this node. ports: (name, protocol, number)."""
+    """A pod with an address of its own. here: it runs on this node. ports: the numbers by name and protocol."""
 
     namespace: str
     labels: Mapping[str, str]
     address: str
     here: bool
-    ports: tuple[tuple[str, str, int], ...]
+    ports: Mapping[tuple[str, str], list[int]]
 
 
 class Selected(NamedTuple):
-    """Pods by selectors, as canonical JSON. namespaces: "" for only the pods of `namespace`."""
+    """Pods by selectors. namespaces: None for only the pods of `namespace`."""
 
     namespace: str
-    namespaces: str
-    pods: str
+    namespaces: LabelSelector | None
+    pods: LabelSelector
 
     @property
-    def name(self) -> str:
+    def set_name(self) -> str:
         return f"pods_{short(self)}"
+
+    @property
+    def weight(self) -> int:
+        """As how many sets it counts."""
+        return 1 + (self.pods.key_count + (self.namespaces.key_count if self.namespaces else 0)) // KEYS_PER_SET
 
 
 class Block(NamedTuple):
@@ -81,6 +96,10 @@ class Port(NamedTuple):
     def set_name(self) -> str:
         return f"port_{short(self)}"
 
+    @property
+    def weight(self) -> int:
+        return 1
+
 
 class Allowed(NamedTuple):
     """Who may connect to which ports. None: everybody, or all ports and protocols."""
@@ -89,12 +108,25 @@ class Allowed(NamedTuple):
     ports: tuple[Port, ...] | None
 
 
-class Policy(NamedTuple):
-    """ingress, egress: None if the policy is not about this direction."""
+class Rules(NamedTuple):
+    """One direction of a policy. size: in rules of nftables."""
 
-    pods: Selected
-    ingress: tuple[Allowed, ...] | None
-    egress: tuple[Allowed, ...] | None
+    allowed: tuple[Allowed, ...] = ()
+    size: int = 0
+
+    @property
+    def sets(self) -> Iterator[Selected | Port]:
+        for rule in self.allowed:
+            yield from (peer for peer in rule.peers or () if isinstance(peer, Selected))
+            yield from (port for port in rule.ports or () if port.name)
+
+
+class Policy(NamedTuple):
+    """rules: for each direction that the policy is about."""
+
+    pods: LabelSelector
+    rules: dict[str, Rules]
+    created: str
 
 
 def short(value: object) -> str:
@@ -106,21 +138,29 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
     spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
     types = spec.get("policyTypes") or ["Ingress"]
 
-    def rules(direction: str, peers: str) -> tuple[Allowed, ...] | None:
-        if direction.capitalize() not in types:
-            return None
-        try:
-            allowed = tuple(allowed_of(rule, peers, namespace) for rule in by_ports(spec.get(direction), peers))
-        except (ValueError, LookupError, TypeError) as error:
-            warn(f"this policy allows no {direction}: {error}")
-            return ()
-        count = sum(map(rule_count, allowed))
-        if count > RULES_MAX:
-            warn(f"this policy allows no {direction}: it needs {count} rules, and the limit is {RULES_MAX}")
-            return ()
-        return allowed
+    rules = {}
+    for direction, peers in ((INGRESS, "from"), (EGRESS, "to")):
+        if direction.capitalize() in types:
+            try:
+                rules[direction] = rules_of(spec.get(direction) or [], peers, namespace)
+            except (ValueError, LookupError, TypeError) as error:
+                warn(f"this policy allows no {direction}: {error}")
+                rules[direction] = Rules()
+    return Policy(
+        LabelSelector.of(spec.get("podSelector") or {}), rules, item["metadata"].get("creationTimestamp") or ""
+    )
 
-    return Policy(selected(namespace, None, spec.get("podSelector")), rules(INGRESS, "from"), rules(EGRESS, "to"))
+
+def rules_of(given: list[Object], peers: str, namespace: str) -> Rules:
+    """Raises ValueError, as early as possible for too many."""
+    allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
+    for rule in by_ports(given, peers):
+        if sum("ipBlock" not in peer for peer in rule.get(peers, ())) > RULES_MAX:
+            raise too_many
+        allowed.append(allowed_of(rule, peers, namespace))
+        if (size := size + rule_count(allowed[-1])) > RULES_MAX:
+            raise too_many
+    return Rules(tuple(allowed), size)
 
 
 def by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
@@ -152,19 +192,19 @@ def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:
 
 def address_ranges(block: Object) -> list[tuple[int, int]]:
     """The first and last address of each part of an ipBlock that its exceptions leave. Raises ValueError."""
-    network = parse_network(block["cidr"])
-    if not isinstance(network, IPv4Network):
+    if ":" in block["cidr"] and not isinstance(parse_network(block["cidr"]), IPv4Network):
         return []
-    first, last, parts = int(network[0]), int(network[-1]), []
-    for excepted in sorted(IPv4Network(parse_network(text)) for text in block.get("except") or ()):
-        parts.append((first, min(last, int(excepted[0]) - 1)))
-        first = max(first, int(excepted[-1]) + 1)
+    (first, last), parts = parse_ipv4_range(block["cidr"]), []
+    for start, end in sorted(parse_ipv4_range(text) for text in block.get("except") or ()):
+        parts.append((first, min(last, start - 1)))
+        first = max(first, end + 1)
     return [(start, end) for start, end in (*parts, (first, last)) if start <= end]
 
 
 def selected(namespace: str, namespaces: Object | None, pods: Object | None) -> Selected:
-    text = json.dumps(pods or {}, sort_keys=True)
-    return Selected(namespace, "", text) if namespaces is None else Selected("", json.dumps(namespaces), text)
+    if namespaces is None:
+        return Selected(namespace, None, LabelSelector.of(pods or {}))
+    return Selected("", LabelSelector.of(namespaces), LabelSelector.of(pods or {}))
 
 
 def port_of(port: Object) -> Port:
@@ -200,34 +240,32 @@ def pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
         [port for container in containers for port in container.get("ports") or () if port.get("name")],
         warn,
     )
-    return Pod(meta["namespace"], meta.get("labels") or {}, address, here, ports)
-
-
-@lru_cache(maxsize=4096)
-def selector(text: str) -> Object:
-    found: Object = json.loads(text)
-    return found
+    numbers: dict[tuple[str, str], list[int]] = {}
+    for name, protocol, number in ports:
+        numbers.setdefault((name, protocol), []).append(number)
+    return Pod(meta["namespace"], meta.get("labels") or {}, address, here, numbers)
 
 
 @dataclass(frozen=True, slots=True)
 class Gate:
-    """The chain of pods with the same rules."""
+    """The chain of pods with the same rules. otherwise: the verdict if none matches."""
 
     direction: str
     rules_: tuple[Allowed, ...]
+    otherwise: str = "drop"
 
     @property
     def name(self) -> str:
-        return f"allow_{short((self.direction, self.rules_))}"
+        return f"allow_{short((self.direction, self.rules_, self.otherwise))}"
 
     def rules(self) -> list[str]:
+        side = "saddr" if self.direction == INGRESS else "daddr"
         lines = [
             " ".join((*peer, *port, "return"))
             for rule in self.rules_
-            for peer in peer_matches(rule, "saddr" if self.direction == INGRESS else "daddr")
-            for port in port_matches(rule)
+            for peer, port in product(peer_matches(rule, side), port_matches(rule))
         ]
-        return [*dict.fromkeys(lines), "drop"]
+        return [*dict.fromkeys(lines), self.otherwise]
 
 
 Match = tuple[str, ...]
@@ -235,10 +273,14 @@ Match = tuple[str, ...]
 
 
 def rule_count(rule: Allowed) -> int:
-    """How many rules of nftables it takes. Each has its own copy of its sets, so large ones count as further rules."""
+    """How many rules of nftables it takes. Each has its own copy of its lists, which count as further rules."""
     peers, ports = peer_matches(rule, ""), port_matches(rule)
-    addresses, numbers = (sum(text.count(",") for match in each for text in match) for each in (peers, ports))
-    return len(peers) * len(ports) + (addresses * len(ports) + numbers * len(peers)) // RANGES_PER_RULE
+    return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)
+
+
+def _list_weight(matches: list[Match]) -> int:
+    commas = (text.count(",") for match in matches for text in match)
+    return sum(RULES_PER_LIST + count // RANGES_PER_RULE for count in commas if count)
 
 
 def peer_matches(rule: Allowed, side: str) -> list[Match]:
@@ -247,7 +289,7 @@ def peer_matches(rule: Allowed, side: str) -> list[Match]:
     made: list[Match] = []
     for peer in rule.peers:
         if isinstance(peer, Selected):
-            made.append((f"ip {side} @{peer.name}",))
+            made.append((f"ip {side} @{peer.set_name}",))
         else:
             made.append(() if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",))
     return made
@@ -265,8 +307,12 @@ def port_matches(rule: Allowed) -> list[Match]:
             ranges[port.protocol].append((port.first, port.last))
         else:
             made.append((f"meta l4proto {port.protocol}",))
+    has_list = any(isinstance(peer, Block) and "," in peer.ranges for peer in rule.peers or ())
     for protocol, given in ranges.items():
-        made.append((f"meta l4proto {protocol} th dport {{ {set_elements(given, int)} }}",))
+        parts = joined(given)
+        size = LISTED_PORTS_MAX if has_list or len(parts) >= LISTED_PORTS_MIN else 1
+        for at in range(0, len(parts), size):
+            made.append((f"meta l4proto {protocol} th dport {{ {set_elements(parts[at : at + size], int)} }}",))
     return made
 
 
@@ -284,180 +330,3 @@ def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
         else:
             made.append((first, last))
     return made
-
-
-@dataclass(slots=True)
-class State:
-    """All policies and namespaces, this node's pods, and their possible peers. node: whose pods are guarded.
-
-    A pod that several watches deliver is kept once for each, because they do not move in step. scopes: the watches that
-    the last `settle` needs. isolated: the addresses that it found to have an ingress policy.
-    """
-
-    node: str
-    policies: dict[Key, Policy] = field(default_factory=dict)
-    pods: dict[PodKey, Pod] = field(default_factory=dict)
-    namespaces: dict[str, Mapping[str, str]] = field(default_factory=dict)
-    scopes: set[Scope] = field(default_factory=set)
-    isolated: set[str] = field(default_factory=set)
-    _here: dict[str, set[PodKey]] = field(default_factory=dict)
-    """This node's pods by namespace."""
-    _running: set[str] = field(default_factory=set)
-    """The addresses of this node's sandboxes."""
-    _members: dict[Selected, set[PodKey]] = field(default_factory=dict)
-    """The pods of every selection of peers in use; kept up to date by each change."""
-    _sets: dict[str, set[PodKey]] = field(default_factory=dict)
-    """The same by the name of their set, as of the last `settle`."""
-    _named: dict[tuple[str, str], str] = field(default_factory=dict)
-    """The set of each named port in use, by name and protocol."""
-    _dirty: set[PodKey] = field(default_factory=set)
-    _gates_dirty: bool = True
-    _desired: Desired = field(default_factory=Desired)
-
-    def put_policy(self, item: Object, warn: Warn = ignore) -> None:
-        namespace = item["metadata"]["namespace"]
-        self.policies[namespace, item["metadata"]["name"]] = policy_of(item, warn)
-        self._gates_dirty |= namespace in self._here
-
-    def remove_policy(self, key: Key) -> None:
-        self.policies.pop(key, None)
-        self._gates_dirty |= key[0] in self._here
-
-    def set_running(self, pods: Iterable[Pod]) -> None:
-        """Take the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
-        them for earlier pods."""
-        running = {pod.address: pod for pod in pods}
-        for address in self._running | running.keys():
-            self._set_pod(("", address), running.get(address))
-        if changed := self._running ^ running.keys():
-            self._dirty.update(key for key, pod in self.pods.items() if pod.address in changed)
-        self._running = set(running)
-
-    def _current(self, key: PodKey) -> Pod | None:
-        """A pod, unless it is the API's claim to the address of a running sandbox."""
-        pod = self.pods.get(key)
-        return None if pod is None or (key[0] and pod.address in self._running) else pod
-
-    def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
-        """Take a pod of this node. Returns whether anything has changed."""
-        return self._set_pod((item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node, warn))
-
-    def put_peer(self, watch: str, item: Object) -> bool:
-        """The same for a pod from the watch of a scope. Its own node reports what is wrong with it."""
-        key, pod = (item["metadata"]["namespace"], item["metadata"]["name"], watch), pod_of(item, self.node)
-        return self._set_pod(key, pod and pod._replace(here=False))
-
-    def remove_pod(self, key: PodKey) -> bool:
-        return self._set_pod(key, None)
-
-    def _set_pod(self, key: PodKey, pod: Pod | None) -> bool:
-        before = self.pods.get(key)
-        if before == pod:
-            return False
-        self._dirty.add(key)
-        if before is not None and before.here:
-            self._here[before.namespace].remove(key)
-            if not self._here[before.namespace]:
-                del self._here[before.namespace]
-            self._gates_dirty = True
-        if pod is None:
-            del self.pods[key]
-        else:
-            self.pods[key] = pod
-            if pod.here:
-                self._here.setdefault(pod.namespace, set()).add(key)
-                self._gates_dirty = True
-        for one, members in self._members.items():
-            (members.add if pod is not None and self._selects(one, pod) else members.discard)(key)
-        return True
-
-    def put_namespace(self, item: Object) -> None:
-        name, labels = item["metadata"]["name"], item["metadata"].get("labels") or {}
-        if self.namespaces.get(name) != labels:
-            self.namespaces[name] = labels
-            self._forget_by_namespace()
-
-    def remove_namespace(self, name: str) -> None:
-        if self.namespaces.pop(name, None) is not None:
-            self._forget_by_namespace()
-
-    def _forget_by_namespace(self) -> None:
-        self._gates_dirty = True
-        self._members = {one: members for one, members in self._members.items() if not one.namespaces}
-
-    def _selects(self, one: Selected, pod: Pod) -> bool:
-        if one.namespaces:
-            labels = self.namespaces.get(pod.namespace)
-            if labels is None or not selects(selector(one.namespaces), labels):
-                return False
-        elif one.namespace != pod.namespace:
-            return False
-        return selects(selector(one.pods), pod.labels)
-
-    def settle(self) -> Desired:
-        """Process the changes; returns the elements for this node's pods."""
-        if self._gates_dirty:
-            self._settle_gates()
-            self._gates_dirty = False
-        for key in self._dirty:
-            self._desired.put(key, self._memberships(key))
-        self._dirty = set()
-        return self._desired
-
-    def _gates(self) -> list[tuple[str, Gate]]:
-        """The chains of this node's pods, with their addresses."""
-        rules: dict[tuple[str, str], list[Allowed]] = defaultdict(list)
-        for key in sorted(key for key in self.policies if key[0] in self._here):
-            policy, here = self.policies[key], filter(None, map(self._current, self._here[key[0]]))
-            for address in {pod.address for pod in here if self._selects(policy.pods, pod)}:
-                for direction, allowed in ((INGRESS, policy.ingress), (EGRESS, policy.egress)):
-                    if allowed is not None:
-                        rules[address, direction] += allowed
-        return [(address, Gate(way, tuple(dict.fromkeys(allowed)))) for (address, way), allowed in rules.items()]
-
-    def _settle_gates(self) -> None:
-        made, gates = Elements(), self._gates()
-        for address, gate in gates:
-            made.chains.add(gate)
-            made.add(gate.direction, address, f"jump {gate.name}")
-            made.add("itself", f"{address} . {address}")
-        needed = {(gate.direction, rule) for _, gate in gates for rule in gate.rules_}
-        self._use_peers({peer for _, rule in needed for peer in rule.peers or () if isinstance(peer, Selected)})
-        named = {(p.name, p.protocol): p.set_name for _, rule in needed for p in rule.ports or () if p.name}
-        if named != self._named:
-            self._named = named
-            self._dirty.update(key for key, pod in self.pods.items() if pod.ports)
-        made.maps |= {name: {} for name in (*self._sets, *named.values())}
-        self._desired.put((), made)
-        self.isolated = set(made.maps.get(INGRESS, ()))
-        self.scopes = reduced(scope for direction, rule in needed for scope in self._scopes(direction, rule))
-
-    def _use_peers(self, peers: set[Selected]) -> None:
-        self._members = {one: members for one, members in self._members.items() if one in peers}
-        for one in peers - self._members.keys():
-            self._members[one] = {key for key, pod in self.pods.items() if self._selects(one, pod)}
-        before, self._sets = self._sets, {one.name: members for one, members in self._members.items()}
-        for name in before.keys() | self._sets.keys():
-            if before.get(name) is not self._sets.get(name):
-                self._dirty |= before.get(name, set()) ^ self._sets.get(name, set())
-
-    def _scopes(self, direction: str, rule: Allowed) -> Iterator[Scope]:
-        peers = [peer for peer in rule.peers or () if isinstance(peer, Selected)]
-        has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
-        if has_names and (rule.peers is None or len(peers) < len(rule.peers)):
-            yield Scope()  # any pod may be the destination, and each has its own number for the name
-        for peer in peers:
-            if peer.namespaces:
-                yield from scopes_in(selector(peer.namespaces), selector(peer.pods), self.namespaces)
-            else:
-                yield Scope(peer.namespace, selector_text(selector(peer.pods)))
-
-    def _memberships(self, key: PodKey) -> Elements:
-        """A pod's elements in the sets of peers and of named ports."""
-        made = Elements()
-        if pod := self._current(key):
-            made.maps = {name: {pod.address: ""} for name, members in self._sets.items() if key in members}
-            for name, protocol, number in pod.ports:
-                if (name, protocol) in self._named:
-                    made.add(self._named[name, protocol], f"{pod.address} . {protocol} . {number}")
-        return made

@@ -66,8 +66,10 @@ class Proxy:
         self.changed = Latch()
         self.pacer = Pacer()
         self._alarm = Alarm(self.pacer, self.changed.set)
-        self.services = Watch(client, SERVICES, record, self.changed, state.put_service, state.remove_service)
-        self.slices = Watch(client, SLICES, record, self.changed, self._put_slice, self._remove_slice)
+        self.services = Watch(
+            client, SERVICES, record, self.changed, state.put_service, state.remove_service, pacer=Pacer()
+        )
+        self.slices = Watch(client, SLICES, record, self.changed, self._put_slice, self._remove_slice, pacer=Pacer())
         self._informers = [self.services.informer, self.slices.informer]
         if names:
             namespaces = Watch(
@@ -107,8 +109,8 @@ class Proxy:
             tasks.create_task(self._scanner.resolve_names())
             for informer in self._informers:
                 tasks.create_task(informer.run())
-            await self.services.informer.synced.wait()
-            await self.slices.informer.synced.wait()
+            await self.services.wait_listed()
+            await self.slices.wait_listed()
             await reconcile(lambda: self._timed_step(health), HINT, self.changed, BUSY_GATHER_SECONDS)
 
     async def _timed_step(self, health: HealthPorts) -> None:

@@ -2,7 +2,7 @@
 
 The API server selects them by namespace and labels. So the masters' cost is that of the pods that the policies name,
 on the nodes that apply them, and not nodes times pods. A scope may contain more pods than a policy names, because
-`policies.py` matches each pod again.
+`peer_sets.py` matches each pod again.
 """
 
 from __future__ import annotations
@@ -11,13 +11,16 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
-from knarr.pods import selects
-
 SCOPES_MAX = 64
 """Each one is a watch. With more, the node uses fewer and wider ones."""
+NAMESPACE_SCOPES_MAX = 32
+"""For the policies of one namespace."""
 NAMESPACES_MAX = 8
 """A selection in more namespaces than this is one watch of all namespaces."""
 SELECTOR_CHARACTERS_MAX = 1000
+SELECTOR_COMMAS_MAX = 16
+"""The server counts each comma and each 256 bytes as a further watch, and allows a client 10,000. With their fields,
+twice SCOPES_MAX watches stay below a third of that."""
 NAME = re.compile(r"[A-Za-z0-9]([-\w.]{0,61}[A-Za-z0-9])?", re.ASCII)
 PREFIX = re.compile(r"(?=.{1,253}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 FORMS = {"In": "{} in ({})", "NotIn": "{} notin ({})", "Exists": "{}", "DoesNotExist": "!{}"}
@@ -31,26 +34,26 @@ class Scope(NamedTuple):
     namespace: str = ""
     labels: str = ""
 
-
-def scopes_in(namespaces: Selector, pods: Selector, labels: Mapping[str, Mapping[str, str]]) -> list[Scope]:
-    """The scopes for pods in selected namespaces. labels: those of each namespace."""
-    text, selected = selector_text(pods), [name for name, own in labels.items() if selects(namespaces, own)]
-    if not namespaces or len(selected) > NAMESPACES_MAX:
-        return [Scope("", text)]
-    return [Scope(name, text) for name in selected]
+    @property
+    def name(self) -> str:
+        return f"{self.namespace}/{self.labels}"
 
 
-def reduced(scopes: Iterable[Scope]) -> set[Scope]:
-    """At most SCOPES_MAX scopes that contain all these."""
+def scopes_in(namespaces: list[str], labels: str) -> list[Scope]:
+    return [Scope(name, labels) for name in (namespaces if len(namespaces) <= NAMESPACES_MAX else [""])]
+
+
+def reduced(scopes: Iterable[Scope], count_max: int = SCOPES_MAX) -> set[Scope]:
+    """At most so many scopes that contain all these."""
     given = set(scopes)
     for wider in (given, {Scope(each.namespace) if each.namespace else each for each in given}):
-        kept = {each for each in wider if wider.isdisjoint(_containing(each))}
-        if len(kept) <= SCOPES_MAX:
+        kept = {each for each in wider if wider.isdisjoint(containing(each))}
+        if len(kept) <= count_max:
             return kept
     return {Scope()}
 
 
-def _containing(scope: Scope) -> set[Scope]:
+def containing(scope: Scope) -> set[Scope]:
     return {Scope(), Scope(scope.namespace), Scope("", scope.labels)} - {scope}
 
 
@@ -61,7 +64,7 @@ def selector_text(selector: Selector) -> str:
         terms.append((each.get("key", ""), each.get("operator", ""), each.get("values") or []))
     text = ""
     for term in sorted(filter(None, (_term_text(*term) for term in terms))):
-        if len(text) + len(term) < SELECTOR_CHARACTERS_MAX:
+        if len(text) + len(term) < SELECTOR_CHARACTERS_MAX and (text + term).count(",") < SELECTOR_COMMAS_MAX:
             text += f",{term}" if text else term
     return text
 

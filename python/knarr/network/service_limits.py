@@ -10,10 +10,10 @@ from typing import NamedTuple
 
 from knarr.network.services import Backends, Endpoint, Key, Service, Slice
 
-ENTRIES_MAX = 50_000
+ENTRIES_MAX = 30_000
 NAMESPACE_ENTRIES_MAX = 200_000
 NAMESPACE_HEALTH_PORTS_MAX = 500
-CHAIN_ENTRIES = 50
+CHAIN_ENTRIES = 80
 """For the chains of session affinity or of source ranges, which a Service may not share with any other."""
 RANGE_ENTRIES = 2
 DNS_PORTS_PER_ENTRY = 8
@@ -44,7 +44,7 @@ class _Costs:
         self.fixed += RANGE_ENTRIES * len(service.sources) if service.guarded else 0
         # A port of an external address also has a claim, and perhaps a guard.
         further = len(service.external_addresses) + len(service.guarded)
-        self.base = self.fixed + max(sum(self._keys.values()) + further * len(ports), len(service.ports))
+        self.base = self.fixed + len(service.ports) + sum(self._keys.values()) + further * len(ports)
 
     def of_endpoint(self, part: Slice) -> tuple[int, int]:
         """For one on another node, and for one on this node."""
@@ -67,14 +67,16 @@ def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
         return Fitted(service, backends, needed, needed)
     room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
     inner_keys = 1 + any(port.node_port for port in service.ports)
-    key_entries = 3 + 2 * costs.copies * min(count, ENDPOINTS_MIN)
+    copies = costs.copies * (2 if service.external_local or service.balanced else 1)
+    key_entries = 3 + copies * min(count, ENDPOINTS_MIN)
     # The first external address stays as long as any port does: it may be all that the clients use.
     addresses = max(room // (key_entries * max(len(service.ports), 1)) - inner_keys, 1)
-    cut = service.with_external(
-        sorted(service.external_addresses, key=lambda a: a not in service.balancers)[:addresses]
-    )
-    port_entries = (inner_keys + len(cut.external_addresses)) * (3 + 2 * costs.copies * min(count, 1))
-    cut = replace(cut, ports=service.ports[: room // port_entries])
+    preferred = sorted(service.external_addresses, key=lambda address: address not in service.balancers)
+    cut = service.with_external(preferred[:addresses])
+    outer_keys = len(cut.external_addresses)
+    # what a port costs with one endpoint
+    port_entries = 1 + (inner_keys + outer_keys) * (1 + copies * bool(count)) + outer_keys + len(cut.guarded)
+    cut = replace(cut, ports=service.ports[: int(room / (port_entries + 1 / DNS_PORTS_PER_ENTRY))])
     if not room:
         cut = replace(cut.with_external(()), affinity_seconds=0)
     costs = _Costs(cut)

@@ -7,6 +7,7 @@ The API accepts more than Python does: leading zeros, which are decimal, and IPv
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import TypeVar
@@ -20,6 +21,7 @@ LEADING_ZEROS = re.compile(r"(?<![^.:/])0+(?=[0-9a-fA-F])")
 OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 CANONICAL_IPV4 = re.compile(rf"{OCTET}(?:\.{OCTET}){{3}}")
 """Such a text needs no parsing, which takes ten times as long."""
+CANONICAL_IPV4_RANGE = re.compile(rf"({CANONICAL_IPV4.pattern})/(3[0-2]|[12]?[0-9])")
 MAPPED_PREFIX_BITS = 96
 PORT_MAX = 65535
 
@@ -46,6 +48,15 @@ def parse_network(text: str) -> IPv4Network | IPv6Network:
     if isinstance(network, IPv6Network) and (mapped := network.network_address.ipv4_mapped) is not None:
         return IPv4Network((mapped, network.prefixlen - MAPPED_PREFIX_BITS))
     return network
+
+
+def parse_ipv4_range(text: str) -> tuple[int, int]:
+    """The first and the last address, as numbers. Raises ValueError."""
+    found = CANONICAL_IPV4_RANGE.fullmatch(text) or CANONICAL_IPV4_RANGE.fullmatch(str(parse_network(text)))
+    if not found:
+        raise ValueError(f"{text!r} is not an IPv4 range")
+    address, host_bits = int.from_bytes(socket.inet_aton(found[1])), 0xFFFFFFFF >> int(found[2])
+    return address & ~host_bits, address | host_bits
 
 
 def _normalized(text: str) -> str:

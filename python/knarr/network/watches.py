@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+import marshal
+import time
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Sequence
+from http import HTTPStatus
 
 from knarr.client import Client, Informer, Resource
 from knarr.client.events import Event
 from knarr.client.informer import VersionSink
 from knarr.kits.tasks import Latch, describe_error
+from knarr.network.pacing import Alarm, Pacer, run_in_turns
 from knarr.network.services import Key, Object
 from knarr.network.values import Warn
 
@@ -17,6 +22,8 @@ log = logging.getLogger("knarr.network")
 NAMESPACES = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 REASON = "NetworkConfigIgnored"
 WARNINGS_PER_EVENT = 3
+REJECTED_SECONDS_MAX = 10.0
+"""Masters that have just come back may reject a watch for a moment."""
 
 Record = Callable[[Event], None]
 
@@ -25,6 +32,7 @@ class Watch:
     """One watched resource. Its informer keeps its position, so a restarted task goes on where it failed.
 
     put: takes a new or changed object, and returns False if nothing relevant has changed. changed: set otherwise.
+    pacer: delays the objects of a namespace that has used up its time.
     The other arguments are the informer's. The objects are not stored: `put` keeps what it needs.
     """
 
@@ -41,11 +49,17 @@ class Watch:
         label_selector: str = "",
         field_selector: str = "",
         changed_fields: Sequence[str] = (),
+        pacer: Pacer | None = None,
     ) -> None:
+        self._pacer = pacer or Pacer()
+        self._alarm = Alarm(self._pacer, self._resume)
+        self._delayed: dict[str, OrderedDict[Key, bytes]] = {}
+        self._first_rejection: tuple[float, int] | None = None
+        self._is_lost = False
         self._record, self._changed, self._put, self._remove = record, changed, put, remove
         self._warnings: dict[Key, list[str]] = {}
         self._conflicts: dict[Key, str] = {}
-        self.sink = VersionSink(self._handle)
+        self.sink = VersionSink(self._handle if pacer is None else self._handle_or_delay)
         self.informer = Informer(
             client,
             resource,
@@ -54,7 +68,32 @@ class Watch:
             label_selector=label_selector,
             field_selector=field_selector,
             changed_fields=changed_fields,
+            on_error_change=changed.set,
         )
+
+    async def wait_listed(self) -> None:
+        """Wait until `put` has had all objects of the first list."""
+        await self.informer.synced.wait()
+        await run_in_turns(self._handle_delayed())
+
+    def has_handled(self, key: Key, resource_version: str) -> bool:
+        """Whether `put` has had this version of an object, or a later one."""
+        known = None if key in self._delayed.get(key[0], ()) else self.sink.versions.get(key)
+        return known is not None and int(known.resource_version) >= int(resource_version)
+
+    def is_lost(self) -> bool:
+        """Whether the server keeps rejecting the watch, so that objects change unnoticed. Call it regularly.
+
+        It does not count if no master responds, or none can reach the store: then the objects do not change either.
+        """
+        error, failures = self.informer.error, self.informer.failures
+        if error is None or not HTTPStatus.BAD_REQUEST <= error.code < HTTPStatus.INTERNAL_SERVER_ERROR:
+            self._first_rejection = None
+            self._is_lost &= error is not None
+        else:
+            since, count = self._first_rejection = self._first_rejection or (time.monotonic(), failures)
+            self._is_lost |= failures > count and time.monotonic() - since >= REJECTED_SECONDS_MAX
+        return self._is_lost
 
     def report_conflicts(self, conflicts: dict[Key, str]) -> None:
         """Takes all current problems that depend on more than one object, and records the new ones."""
@@ -62,6 +101,38 @@ class Watch:
             if self._conflicts.get(key) != message and key in self.sink.versions:
                 self._warn(key, message)
         self._conflicts = conflicts
+
+    def _handle_or_delay(self, key: Key, item: Object | None) -> None:
+        namespace = key[0]
+        if namespace not in self._delayed:
+            if not self._pacer.delay(namespace):
+                with self._pacer.charging(namespace):
+                    self._handle(key, item)
+                return
+            self._delayed[namespace] = OrderedDict()
+            self._alarm.set(self._delayed)
+        self._delayed[namespace][key] = marshal.dumps(item)  # the dicts take ten times as much memory
+        if item is None:  # an object that replaces it must come first
+            self._delayed[namespace].move_to_end(key)
+
+    def _resume(self) -> None:
+        for namespace in list(self._delayed):
+            while namespace in self._delayed and not self._pacer.delay(namespace):
+                with self._pacer.charging(namespace):
+                    self._handle_next(namespace)
+        self._alarm.set(self._delayed)
+
+    def _handle_delayed(self) -> Iterator[None]:
+        for namespace in [key[0] for queue in self._delayed.values() for key in queue]:
+            if namespace in self._delayed:
+                self._handle_next(namespace)
+                yield
+
+    def _handle_next(self, namespace: str) -> None:
+        key, item = self._delayed[namespace].popitem(last=False)
+        if not self._delayed[namespace]:
+            del self._delayed[namespace]
+        self._handle(key, marshal.loads(item))
 
     def _handle(self, key: Key, item: Object | None) -> None:
         warnings: list[str] = []

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
-from knarr.network.policies import RULES_MAX, Gate, State, joined, pod_at, pod_of
+from knarr.network.policies import RULES_MAX, Gate, joined, pod_at, pod_of
+from knarr.network.policy_state import State
 
 NODE = "here"
 
@@ -207,6 +208,7 @@ def test_pods_with_the_same_rules_share_a_chain() -> None:
         {"from": [{"ipBlock": {"cidr": "everybody"}}]},
         {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": ["fd00::/8"]}}]},
         {"ports": [{"port": 0}]},
+        {"from": [{"podSelector": {}}] * 1000, "ports": [{"port": n} for n in range(1, 10, 2)]},
         {"ports": [{"port": ""}]},
         {"from": [{"podSelector": {}}] * 1000, "ports": [{"port": n} for n in range(1, 2000, 2)]},
         {"from": [{"podSelector": {}}] * 200, "ports": [{"port": f"p{n}"} for n in range(200)]},

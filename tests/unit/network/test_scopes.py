@@ -3,13 +3,17 @@ hypothesis compares the elements of a node that sees only its scopes with those 
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr import _core
-from knarr.network.policies import State, pod_of
+from knarr.network.enforcer import POD_FIELDS
+from knarr.network.label_selector import LabelSelector
+from knarr.network.policies import pod_of
+from knarr.network.policy_state import State
 from knarr.network.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduced, selector_text
 from knarr.pods import selects
 
@@ -66,6 +70,30 @@ LABELS = st.dictionaries(KEYS, VALUES, max_size=2)
 @given(st.fixed_dictionaries({"matchLabels": LABELS, "matchExpressions": st.lists(TERMS, max_size=2)}), LABELS)
 def test_the_text_of_a_selector_is_valid_and_selects_no_fewer(selector: Any, labels: dict[str, str]) -> None:
     assert _core.selector_matches(selector_text(selector), labels) >= selects(selector, labels)
+
+
+@pytest.mark.parametrize("sizes", [[480], [1] * 300, [10] * 40])
+def test_the_watches_of_peers_leave_most_of_the_clients_limit(sizes: list[int]) -> None:
+    terms = [{"key": f"k{n}", "operator": "In", "values": ["a"] * size} for n, size in enumerate(sizes)]
+    text = ",".join([selector_text({"matchExpressions": terms}), *POD_FIELDS])
+    assert 2 * SCOPES_MAX * (1 + text.count(",") + len(text) // 256) < 10_000 / 3
+
+
+VALID_LABELS = st.dictionaries(st.sampled_from("ab"), st.sampled_from("xyz"))
+VALID_TERMS = st.builds(
+    lambda key, operator, values: {"key": key, "operator": operator, "values": values if "In" in operator else []},
+    st.sampled_from("ab"),
+    st.sampled_from(["In", "NotIn", "Exists", "DoesNotExist", "Unknown"]),
+    st.lists(st.sampled_from("xyz"), min_size=1, max_size=2),
+)
+
+
+@given(st.just({}) | VALID_LABELS, st.lists(VALID_TERMS, max_size=3))
+def test_a_parsed_selector_matches_what_the_servers_does(equal: dict[str, str], terms: list[Any]) -> None:
+    selector = {"matchLabels": equal, "matchExpressions": terms}
+    for values in product(["", *"xyz"], repeat=2):
+        labels = {key: value for key, value in zip("ab", values, strict=True) if value}
+        assert LabelSelector.of(selector).matches(labels) == selects(selector, labels)
 
 
 FEW_LABELS = st.dictionaries(st.just("app"), st.sampled_from("ab"))

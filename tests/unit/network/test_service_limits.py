@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network import service_state
-from knarr.network.elements import elements_of
+from knarr.network.elements import Elements, difference, elements_of, split_by_port
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.service_limits import fit
 from knarr.network.service_state import State
@@ -36,13 +36,13 @@ def test_a_service_never_has_more_elements_than_its_limit(
     maps = elements_of(fitted.service, fitted.backends, {}).maps
     assert sum(map(len, maps.values())) <= fitted.entries <= limit
     assert bool(fitted.omitted) == (fitted.needed > limit)
-    assert "services" in maps or not endpoints or limit < 200, "what fits goes on working"
+    assert "services" in maps or not endpoints or limit < 250, "what fits goes on working"
 
 
 def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "NAMESPACE_ENTRIES_MAX", 100)
     state = State("here")
-    for namespace, number, ports in (("a", 9, 90), ("a", 1, 40), ("a", 2, 40), ("b", 1, 90)):
+    for namespace, number, ports in (("a", 9, 45), ("a", 1, 20), ("a", 2, 20), ("b", 1, 45)):
         put(state, namespace, number, ports)
         state.settle(None)
     assert state.problems.keys() == {("a", "1"), ("a", "2")}
@@ -80,3 +80,18 @@ def test_the_numbering_forgets_ports_that_a_service_no_longer_has() -> None:
     numbering = {"old/tcp/80 internal": [("10.244.0.2", 80)]}
     elements_of(Service("d", "s", ("10.96.0.5",), ports=(ServicePort("new", "tcp", 80),)), Backends(), numbering)
     assert not numbering
+
+
+def test_a_large_change_is_split_between_ports() -> None:
+    def with_endpoints(*hosts: int) -> Elements:
+        ports = tuple(ServicePort(f"p{n}", "tcp", n) for n in (80, 81, 82))
+        endpoints = tuple(Endpoint(f"10.244.0.{n}") for n in hosts)
+        part = Slice("d", "a", "s", 4, tuple((each.name, "tcp", each.port) for each in ports), endpoints)
+        return elements_of(Service("d", "s", ("10.96.0.5",), ports=ports), Backends({"a": part}), {})
+
+    changes = difference(with_endpoints(1, 2, 3).maps, set(), with_endpoints(4, 5))
+    parts = split_by_port(changes, 2)
+    assert parts[0].chains == changes.chains and len(parts) > 3
+    assert sorted(each for part in parts for each in part.add) == sorted(changes.add)
+    assert sorted(each for part in parts for each in part.delete) == sorted(changes.delete)
+    assert sum(any("tcp . 81" in each[1] for each in (*part.add, *part.delete)) for part in parts) == 1

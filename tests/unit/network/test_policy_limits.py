@@ -1,0 +1,119 @@
+"""Goal: the policies of a namespace beyond its share fail closed, and cost no other namespace anything. Method: small
+limits and a clock that stands still."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from knarr.kits.tasks import Latch
+from knarr.network.enforcer import POLICIES
+from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
+from knarr.network.peer_watches import COPIES_MAX, PeerWatches
+from knarr.network.policy_state import State
+from knarr.network.scopes import SCOPES_MAX, Scope
+from knarr.network.watches import Watch
+from polling import until
+
+from .test_policies import NODE, pod, policy, rules_of
+
+A, B = "10.244.0.2", "10.244.0.3"
+
+
+def allowing(name: str, namespace: str, selectors: int) -> dict[str, Any]:
+    """Each selector matches all pods of the namespace."""
+    terms = [{"key": f"{name}{n}", "operator": "DoesNotExist"} for n in range(selectors)]
+    return policy(name, namespace, ingress=[{"from": [{"podSelector": {"matchExpressions": [t]}} for t in terms]}])
+
+
+def two_tenants(*policies: dict[str, Any]) -> State:
+    state = State(NODE)
+    state.put_pod(pod("web", A, namespace="a"))
+    state.put_pod(pod("web", B, namespace="b"))
+    for each in policies:
+        state.put_policy(each)
+    state.settle()
+    return state
+
+
+def allowed_counts(state: State) -> list[int]:
+    return [len(rules_of(state.desired.whole(), "ingress", address)) - 1 for address in (A, B)]
+
+
+@pytest.mark.parametrize(
+    "limit", ["policy_state.NAMESPACE_RULES_MAX", "policy_state.NAMESPACE_SETS_MAX", "peer_sets.MEMBERS_MAX"]
+)
+def test_a_policy_beyond_its_namespaces_share_allows_nothing(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"knarr.network.{limit}", 30)
+    state = two_tenants(allowing("first", "a", 20), allowing("second", "a", 25), allowing("first", "b", 30))
+    assert allowed_counts(state) == [20, 30] and state.problems.keys() == {("a", "second")}
+    state.remove_policy(("a", "first"))
+    state.settle()
+    assert allowed_counts(state) == [25, 30] and not state.problems
+
+
+def test_sets_that_grow_with_new_pods_stay_within_the_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.network.peer_sets.MEMBERS_MAX", 30)
+    state = two_tenants(allowing("wide", "a", 20), allowing("usual", "b", 2))
+    for n in range(100):
+        state.put_peer("watch", pod(f"p{n}", f"10.244.1.{n}", namespace="ab"[n % 2], node="there"))
+    sets = [part for name, part in state.settle().whole().maps.items() if name.startswith("pods_")]
+    assert allowed_counts(state) == [0, 2] and list(map(len, sets)) == [51, 51]
+
+
+def test_a_policy_for_all_pods_counts_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.network.policy_state.NAMESPACE_RULES_MAX", 21)
+    own = policy("db", "a", podSelector={"matchLabels": {"app": "db"}}, ingress=[{"ports": [{"port": 80}]}])
+    state = two_tenants(allowing("all", "a", 20), own)
+    state.put_pod(pod("db", "10.244.0.4", namespace="a"))
+    made = state.settle().whole()
+    common = made.maps["ingress"][A].replace("jump", "goto")
+    assert rules_of(made, "ingress", "10.244.0.4") == ["meta l4proto tcp th dport { 80 } return", common]
+    assert len(rules_of(made, "ingress", A)) == 21 and not state.problems
+
+
+def test_many_selectors_widen_only_the_watches_of_their_namespace() -> None:
+    state = two_tenants(allowing("k", "a", SCOPES_MAX), allowing("k", "b", 1))
+    assert state.scopes == {Scope("a"), Scope("b", "!k0")}
+
+
+def test_a_namespace_without_time_waits_unless_its_pods_come_or_go() -> None:
+    state = two_tenants(allowing("k", "a", 1), allowing("k", "b", 1))
+    state.pacer = Pacer(lambda: 0.0, lambda: 0.0)
+    state.pacer.charge("a", 2 * BURST_CPU_SECONDS)
+    for namespace in "ab":
+        state.put_policy(allowing("k", namespace, 2))
+    list(state.settle_round())
+    assert allowed_counts(state) == [1, 2]
+    state.remove_pod(("a", "web"))
+    list(state.settle_round())
+    assert state.isolated == {B}
+
+
+async def test_a_namespace_without_time_has_only_its_last_version_parsed() -> None:
+    now, parsed = 0.0, list[str]()
+    pacer = Pacer(lambda: now, lambda: 0.0)
+    pacer.charge("a", BURST_CPU_SECONDS + 0.001)
+    watch = Watch(Mock(), POLICIES, Mock(), Latch(), lambda item, _: parsed.append(item["spec"]), Mock(), pacer=pacer)
+    for version, namespace in enumerate("aaab"):
+        meta = {"namespace": namespace, "name": "p", "resourceVersion": str(version)}
+        watch.sink.page(json.dumps({"items": [{"metadata": meta, "spec": f"{namespace}{version}"}]}).encode())
+    assert parsed == ["b3"] and not watch.has_handled(("a", "p"), "2")
+    now = 1.0
+    await until(lambda: watch.has_handled(("a", "p"), "2"))
+    assert parsed == ["b3", "a2"]
+
+
+@pytest.mark.parametrize("copies", [COPIES_MAX, COPIES_MAX + 1])
+async def test_many_watches_that_deliver_the_same_pod_become_one(copies: int) -> None:
+    watch = Mock(informer=Mock(run=asyncio.Event().wait), sink=Mock(versions={("a", "web")}))
+    peers, other = PeerWatches(lambda _: watch, Latch()), Scope("b", "k")
+    scopes = {other, *(Scope("a", f"!k{n}") for n in range(copies))}
+    peers.set_needed(scopes)
+    peers.count_copies(Scope("a", "!k0"), ("a", "web"))
+    peers.set_needed(scopes)
+    assert peers.scopes == (scopes if copies == COPIES_MAX else {other, Scope("a")})
+    peers.pause()
