@@ -10,7 +10,7 @@
 
 Heartbeats are compared with this process's clock only through when a change of them was seen, as
 kube-controller-manager does: which time a node's clock shows does not matter. A node that was heard is looked at again
-when its grace period would be over, not every few seconds, so that tens of thousands of nodes cost little; when its
+after most of its grace period, not every few seconds, so that tens of thousands of nodes cost little; when its
 last heartbeat came is then told by how far its own clock went on between two of them. Source: kubernetes
 `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
@@ -30,6 +30,9 @@ from knarr.controllers.runtime.wakes import Itself
 _PERIOD: Final = 5.0  # seconds between looks at a node in trouble (kube-controller-manager's node-monitor-period)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
+# The part of the grace period between two checks. If a node's clock is set back, its last heartbeat is dated to the
+# previous check, and the rest of the period must suffice for another one.
+_LOOK_PART: Final = 0.6
 _STARTUP: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
 _REASON: Final = "NodeNotReady"
@@ -120,7 +123,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     state = _state(node)
     left = _grace_left(views, node, seen, key, now)
-    plan.requeue_after = _PERIOD if left < 0 else left + _MARGIN
+    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace(views) * _LOOK_PART)
     if left < 0 and state != "Unknown":
         # The rest follows when the view has this write: the node may have reported meanwhile.
         plan.writes.append(_mark_unknown(node, now))
@@ -183,6 +186,10 @@ def _state(node: Node) -> str | None:
     return (condition(node.conditions, "Ready") or {}).get("status")
 
 
+def _grace(views: Views) -> float:
+    return float(views.settings.get("node_grace_seconds", _GRACE))
+
+
 def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now: datetime) -> float:
     """Seconds that the node may stay silent; negative if it has been silent for too long. Its first appearance counts
     as a sign, unless it has neither a status nor a Lease."""
@@ -196,7 +203,7 @@ def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now:
     else:
         at = before.at if before.signs == signs else _came(before, renewed, now)
     seen[key] = Heard(node.uid, signs, at, now)
-    grace = float(views.settings.get("node_grace_seconds", _GRACE)) if ready else _STARTUP
+    grace = _grace(views) if ready else _STARTUP
     return grace - (now - at).total_seconds()
 
 

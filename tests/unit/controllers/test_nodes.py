@@ -418,3 +418,18 @@ def test_a_lost_node_is_checked_only_every_five_seconds() -> None:
     nodes.go(70)
     assert nodes.leaving() == ["a"]
     assert nodes.world.plan("node-lifecycle", "/a").requeue_after == 5
+
+
+@pytest.mark.parametrize("set_back", [45, 3600])
+def test_a_node_whose_clock_is_set_back_stays_ready(set_back: int) -> None:
+    """It renews its Lease every ten seconds, and is checked only when the controller asks for that."""
+    w, due = Nodes({"a": "z"}).world, 0.0
+    for second in range(300):
+        w.now = START + timedelta(seconds=second)
+        if second % 10 == 0:
+            shown = format_time(w.now - timedelta(seconds=set_back if second > 100 else 0))
+            w.put(LEASES, {"metadata": {"namespace": "kube-node-lease", "name": "a"}, "spec": {"renewTime": shown}})
+        if second >= due:
+            plan = w.plan("node-lifecycle", "/a")
+            assert not plan.writes, second
+            due = second + (plan.requeue_after or 0)

@@ -224,7 +224,7 @@ def test_a_service_without_a_selector_is_left_alone() -> None:
 
 
 def test_a_node_that_is_seldom_looked_at_is_missed_in_time() -> None:
-    """It renews its Lease every 10 s for 43 s and dies: 50 s later it is Unknown, though it was looked at twice."""
+    """It renews its Lease every 10 s for 43 s and dies: 50 s later it is Unknown, though it had only three checks."""
     w = World(node_lifecycle.CONTROLLER)
     ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": "2026-01-01T00:00:00Z"}
     w.put(NODES, {"metadata": {"name": "n1"}, "spec": {}, "status": {"conditions": [ready]}})
@@ -239,11 +239,12 @@ def test_a_node_that_is_seldom_looked_at_is_missed_in_time() -> None:
         return plan.requeue_after or 0.0
 
     renew(3)
-    assert look() == pytest.approx(50.1)
-    w.now += timedelta(seconds=50.1)
-    renew(43)
-    assert look() == pytest.approx(40.0, abs=0.01)
-    w.now += timedelta(seconds=40.0)
+    for renewed in (33, 43):
+        assert look() == pytest.approx(30.0)
+        w.now += timedelta(seconds=30)
+        renew(renewed)
+    assert look() == pytest.approx(30.0)
+    w.now += timedelta(seconds=30.1)
     assert w.step("node-lifecycle", "/n1").writes
 
 
