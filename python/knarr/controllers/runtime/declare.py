@@ -120,6 +120,15 @@ class Counts(Protocol[R]):
     def of(self, uid: str, selector: dict[str, Any] | None) -> list[R]: ...
 
 
+class Identity(NamedTuple):
+    """An object of any kind, without fields. It is cheap to read, whatever the object contains."""
+
+    namespace: str
+    name: str
+    uid: str
+    revision: int
+
+
 class Meta(NamedTuple):
     """The metadata of an object of any kind."""
 

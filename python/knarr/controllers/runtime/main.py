@@ -30,6 +30,7 @@ from knarr.controllers.runtime.leadership import HEADER, Leadership
 from knarr.controllers.runtime.lease import Election, lead
 from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
+from knarr.controllers.runtime.shares import CpuShares
 from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.kits.tasks import supervise
 
@@ -114,6 +115,7 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None) -> None:
 async def _work(config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool]) -> None:
     """Keep the views up to date, and act on them: always, or while the server on this host leads."""
     controllers = load(config.controllers)
+    operators = [each for each in config.controllers or () if isinstance(each, Controller)]
     settings = dict(config.settings)
     if config.root_ca is not None:
         with open(config.root_ca, encoding="ascii") as file:  # noqa: ASYNC230 - a kilobyte, once
@@ -128,7 +130,7 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
     async def act(connection: Connection) -> None:
         credentials = Credentials(connection, client, own_accounts=config.own_accounts)
         try:
-            await _act(controllers, settings, client, sources, credentials, metrics, may_act)
+            await _act(controllers, operators, settings, client, sources, credentials, metrics, may_act)
         finally:
             await credentials.close()
 
@@ -165,6 +167,7 @@ async def _until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]
 
 async def _act(
     controllers: list[Controller],
+    operators: list[Controller],
     settings: dict[str, Any],
     client: HttpClient,
     sources: dict[Resource, Source],
@@ -172,14 +175,15 @@ async def _act(
     metrics: Metrics,
     may_act: Callable[[], bool],
 ) -> None:
-    """Reconcile until cancelled, beginning with all existing keys."""
+    """Reconcile until cancelled, beginning with all existing keys. operators: the controllers that are not knarr's
+    own. They may rely on their number of workers."""
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
+    shares = CpuShares()
     try:
         for controller in controllers:
-            runner = Runner(
-                controller, bind(controller, views, settings), sources, credentials.client, metrics, may_act
-            )
+            bound, shared = bind(controller, views, settings), None if controller in operators else shares
+            runner = Runner(controller, bound, sources, credentials.client, metrics, may_act, shared)
             for resource, subscription, wakes in subscribe(controller, views):
                 runner.connect(sources[resource], subscription, wakes)
             runners.append(runner)

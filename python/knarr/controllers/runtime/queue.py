@@ -1,39 +1,54 @@
 """A controller's work queue. It contains each key once, gives a key to one worker at a time, and retries failures
-with back-off.
+with back-off. Namespaces take turns, and the keys of one keep their order.
 
     add(key) --> ready --> worker takes it --> done(key): again if it was added meanwhile
        ^                       |
-       +--- timer <--- retry (5 ms doubling to 1,000 s) or requeue_after
+       +--- timer <--- retry (5 ms doubling to 60 s) or requeue_after
 
-The delays are those of client-go `util/workqueue/default_rate_limiters.go`.
+The delays begin like client-go's, and end like those of Kubernetes' Job controller. No watch reports that a quota or a
+webhook would now accept a write, so the longest delay is how long a workload may stay down after that.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections import deque
+from collections import Counter, OrderedDict, deque
+from collections.abc import Callable
 from typing import Final
 
 from knarr.controllers.runtime.metrics import QueueMetrics
 
 _RETRY_FIRST: Final = 0.005  # seconds
-_RETRY_MAX: Final = 1000.0  # seconds
+_RETRY_MAX: Final = 60.0  # seconds
 
 
 class WorkQueue:
-    def __init__(self, metrics: QueueMetrics | None = None) -> None:
+    """namespace_of: whose turn a key takes. busy: while this many keys are being processed, a further worker only gets
+    a key of a namespace that has none among them."""
+
+    def __init__(
+        self,
+        metrics: QueueMetrics | None = None,
+        namespace_of: Callable[[str], str] = lambda key: "",
+        busy: float = math.inf,
+    ) -> None:
         self._metrics = metrics or QueueMetrics()
-        self._ready: deque[str] = deque()
+        self._namespace_of = namespace_of
+        self._busy = busy
+        self._ready: OrderedDict[str, deque[str]] = OrderedDict()  # by namespace, in the order of their turns
+        self._ready_count = 0
         self._dirty: dict[str, float] = {}  # with the time at which each was added
-        self._active: set[str] = set()
+        self._active: dict[str, str] = {}  # with their namespaces
+        self._active_counts: Counter[str] = Counter()  # by namespace
         self._failures: dict[str, int] = {}
         # stored with their times, because uvloop's handle of a timer that is due at once does not know its time
         self._timers: dict[str, tuple[float, asyncio.Handle]] = {}
         self._waiters: deque[asyncio.Future[None]] = deque()
 
     def __len__(self) -> int:
-        return len(self._ready)
+        return self._ready_count
 
     def idle(self) -> bool:
         """There is nothing to do, and nothing is being done; timers do not count."""
@@ -46,8 +61,7 @@ class WorkQueue:
         self._metrics.adds += 1
         self._metrics.depth = len(self._dirty)
         if key not in self._active:
-            self._ready.append(key)
-            self._wake()
+            self._enqueue(key)
 
     def add_after(self, key: str, seconds: float) -> None:
         """Add it later; of several times, the earliest counts."""
@@ -61,20 +75,34 @@ class WorkQueue:
         self._timers[key] = when, loop.call_later(seconds, self._due, key)
 
     async def take(self) -> str:
-        while not self._ready:
+        while (namespace := self._next_namespace()) is None:
             waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._waiters.append(waiter)
             await waiter
-        key = self._ready.popleft()
+        keys = self._ready.pop(namespace)
+        key = keys.popleft()
+        self._ready_count -= 1
+        if keys:
+            self._ready[namespace] = keys
         self._metrics.waited(time.monotonic() - self._dirty.pop(key))
         self._metrics.depth = len(self._dirty)
-        self._active.add(key)
+        self._active[key] = namespace
+        self._active_counts[namespace] += 1
+        self._wake()
         return key
 
+    def namespace(self, key: str) -> str:
+        """That of a key that is being processed."""
+        return self._active[key]
+
     def done(self, key: str) -> None:
-        self._active.discard(key)
+        namespace = self._active.pop(key)
+        self._active_counts[namespace] -= 1
+        if not self._active_counts[namespace]:
+            del self._active_counts[namespace]
         if key in self._dirty:
-            self._ready.append(key)
+            self._enqueue(key)
+        else:
             self._wake()
 
     def retry(self, key: str) -> float:
@@ -99,8 +127,19 @@ class WorkQueue:
         self._timers.pop(key, None)
         self.add(key)
 
+    def _enqueue(self, key: str) -> None:
+        self._ready.setdefault(self._namespace_of(key), deque()).append(key)
+        self._ready_count += 1
+        self._wake()
+
+    def _next_namespace(self) -> str | None:
+        for namespace in self._ready:  # at most one for each worker is skipped
+            if len(self._active) < self._busy or namespace not in self._active_counts:
+                return namespace
+        return None
+
     def _wake(self) -> None:
-        while self._waiters:
+        while self._waiters and self._next_namespace() is not None:
             waiter = self._waiters.popleft()
             if not waiter.done():
                 waiter.set_result(None)

@@ -18,10 +18,21 @@ from knarr.client.errors import ApiError, Conflict
 from knarr.client.events import Recorder
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.controllers.runtime.declare import Catalog, Controller, Outdated, Question, Unanswered, Views, keys_of
+from knarr.controllers.runtime.declare import (
+    Catalog,
+    Controller,
+    Identity,
+    Lens,
+    Outdated,
+    Question,
+    Unanswered,
+    Views,
+    keys_of,
+)
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
+from knarr.controllers.runtime.shares import CpuShares, has_namespace_keys
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.steps import step_of
 from knarr.controllers.runtime.wakes import Every, Itself, Wakes
@@ -37,6 +48,8 @@ _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old o
 # times as long as that reconcile took. If many pods start, this causes few reconciles of their owner.
 _REST_TIMES: Final = 15
 _REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
+_SPARE_WORKERS: Final = 10  # for namespaces whose keys would wait for those of others
+_QUESTIONS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
 _TURN: Final = 0.005  # seconds after which a worker lets the other tasks run
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
@@ -46,7 +59,8 @@ _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is 
 
 class Runner:
     """client: called once, at the first write. Returns a client with this controller's own user. may_act: whether
-    the process still holds its Lease."""
+    the process still holds its Lease. shares: for knarr's own controllers. With it, a controller that has several
+    workers also gets spare ones, so that a namespace that pauses or writes slowly holds up no other."""
 
     def __init__(
         self,
@@ -56,10 +70,14 @@ class Runner:
         client: Callable[[str], Awaitable[HttpClient]],
         metrics: Metrics,
         may_act: Callable[[], bool] = lambda: True,
+        shares: CpuShares | None = None,
     ) -> None:
         self._may_act = may_act
         self.controller = controller
-        self.queue = WorkQueue(metrics.queue(controller.name))
+        self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
+        self._shares = shares if controller.workers > 1 else None
+        self._has_namespace_keys = has_namespace_keys(controller)
+        self._identities: dict[Resource, Lens[Identity]] = {}
         self._views = views
         self._sources = sources
         self._read = [sources[watch.resource].view for watch in controller.watches]
@@ -68,6 +86,7 @@ class Runner:
         self._recorder: Recorder | None = None
         self._metrics = metrics.of(controller.name)
         self._expected: dict[str, list[tuple[Source, int, str, float]]] = {}
+        self._expected_max = _TIMES_MAX
         self._tasks: set[asyncio.Task[None]] = set()
         self._joined: list[tuple[Source, int]] = []
         self._ownership = Ownership()
@@ -91,6 +110,7 @@ class Runner:
         resource = source.resource
         number = self._ownership.join(source.view, resource.group, resource.kind, resource.namespaced)
         self._owning[resource] = number
+        self._identities[resource] = source.view.lens(Identity, [])
 
         def told() -> bool:
             if self._owning.get(resource) != number:
@@ -103,6 +123,7 @@ class Runner:
     def part(self, resource: Resource) -> None:
         """A kind is no longer served."""
         self._ownership.part(self._owning.pop(resource))
+        del self._identities[resource]
 
     def leave(self) -> None:
         """End all subscriptions that fill the queue."""
@@ -114,6 +135,16 @@ class Runner:
 
     def read_catalog(self, catalog: Catalog) -> None:
         self._views.catalog = catalog
+
+    def _namespace_of(self, key: str) -> str:
+        """The uid of a deleted owner counts for the namespace of its first dependent."""
+        if not self.controller.ownership:
+            namespace, _, name = key.partition("/")
+            return name if not namespace and self._has_namespace_keys else namespace
+        lenses = self._identities.values()
+        found = next(filter(None, (lens.of_uid(key) for lens in lenses)), None)
+        found = found or next((row for lens in lenses for row in lens.owned_by(key)), None)
+        return found.namespace if found else ""
 
     def _add(self, keys: list[str]) -> None:
         self._metrics.told += len(keys)
@@ -132,7 +163,7 @@ class Runner:
         self._add(list(self.controller.initial))
         try:
             async with asyncio.TaskGroup() as group:
-                for _ in range(self.controller.workers):
+                for _ in range(self.controller.workers + (_SPARE_WORKERS if self._shares else 0)):
                     group.create_task(self._work())
         finally:
             self.queue.close()
@@ -211,12 +242,14 @@ class Runner:
         return True
 
     async def _handle(self, key: str) -> None:
+        await self._wait_for_share(key)
         await self._wait_for_lease()
         started = time.perf_counter()
         answers: dict[Question, Object | ApiError] = {}
         while isinstance(plan := await self._reconcile(key, answers), tuple):
             asked = time.perf_counter()
             answers |= zip(plan, await self._ask(plan), strict=True)
+            await self._wait_for_share(key)
             started += time.perf_counter() - asked
         await self._wait_for_lease()
         if all(write.subresource == "status" for write in plan.writes):
@@ -237,10 +270,14 @@ class Runner:
         if not isinstance(failure, Conflict):
             _log.warning("write failed", extra={"controller": self.controller.name, "key": key, "error": str(failure)})
         persistent = self.queue.retry(key) >= _PERSISTENT
-        if plan.requeue_after is not None:  # a deadline does not wait for the back-off, which grows to many minutes
+        if plan.requeue_after is not None:  # a deadline does not wait for the back-off, which grows to a minute
             self.queue.add_after(key, max(plan.requeue_after, _REQUEUE_MIN))
         if persistent and failure.code in _REJECTED and not any(write.on_failure for write in plan.writes):
             await self._report_failure(key, failure.message)
+
+    async def _wait_for_share(self, key: str) -> None:
+        if self._shares is not None:
+            await self._shares.wait(self.queue.namespace(key))
 
     async def _wait_for_lease(self) -> None:
         """If the Lease was lost while the event loop was blocked, the workers run before they are cancelled."""
@@ -259,7 +296,7 @@ class Runner:
 
     def _call(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | Awaitable[Plan]:
         """Call reconcile on views that do not change until it returns."""
-        started = time.perf_counter()
+        started, cpu_before = time.perf_counter(), time.thread_time()
         for view in self._read:
             view.hold()
         try:
@@ -270,6 +307,8 @@ class Runner:
                 view.release()
             self._metrics.reconciles += 1
             self._metrics.seconds += time.perf_counter() - started
+            if self._shares is not None:
+                self._shares.charge(self.queue.namespace(key), time.thread_time() - cpu_before)
 
     async def _ask(self, questions: tuple[Question, ...]) -> list[Object | ApiError]:
         """The responses. An error is a response too."""
@@ -282,7 +321,10 @@ class Runner:
             except ApiError as error:
                 return error
 
-        return await asyncio.gather(*(ask(question) for question in questions))
+        responses: list[Object | ApiError] = []
+        for start in range(0, len(questions), _QUESTIONS_MAX):
+            responses += await asyncio.gather(*map(ask, questions[start : start + _QUESTIONS_MAX]))
+        return responses
 
     def _drop_early_status(self, key: str, plan: Plan) -> float | None:
         """Remove status writes from a plan if they follow the last ones too soon. Returns the seconds until the key
@@ -344,6 +386,10 @@ class Runner:
         entry = (source, revision, uid, time.monotonic() + _EXPECT_MAX)
         if not _seen(*entry):
             self._expected.setdefault(key, []).append(entry)
+        if len(self._expected) > self._expected_max:  # the key of a deleted object never comes again
+            pending = self._expected.items()
+            self._expected = {key: each for key, each in pending if not all(_seen(*one) for one in each)}
+            self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))
 
     def _record(self, event: Event, words: dict[str, str]) -> None:
         if self._recorder is None:
