@@ -40,7 +40,7 @@ from knarr.controllers._storage.rows import (
     volumes_naming,
     withdraw_node,
 )
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, format_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself
@@ -127,6 +127,10 @@ class _Binder:
         elif not (volume.is_free or volume.is_for(claim) or volume.claim_uid == claim.uid):
             text = "Two claims are bound to the same volume, this one is bound incorrectly"
             self._lose(claim, volume, "ClaimMisbound", text)
+        elif volume.is_free and claim.phase != "Bound" and volume.storage_class != claim.storage_class:
+            # Unlike the phase, the annotation may come from the claim's author, whose quota may not allow this class.
+            text = f'Cannot bind to requested volume "{name}": storageClassName does not match'
+            self.plan.events.append(_event(claim, "VolumeMismatch", text, "Warning"))
         elif name not in self._taken:
             self._bind(claim, volume)
 
@@ -342,6 +346,7 @@ CONTROLLER = Controller(
         Watch(CLAIMS, Claim, (Itself(),), indexes=("status.phase", "spec.volumeName")),
         Watch(VOLUMES, Volume, (Itself(),), indexes=("status.phase", "spec.claimRef.name"), labels=True),
         Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=("status.phase", "Pending")),)),
+        Watch(VOLUMES, Identity),
         Watch(NODES, Node),
     ),
     writes=(

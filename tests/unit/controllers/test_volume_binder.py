@@ -394,3 +394,14 @@ def test_a_released_local_volume_fails_with_kubernetes_message() -> None:
     w.remove(CLAIMS, "a", "c")
     w.settle()
     assert w.of(VOLUMES)[0]["status"]["message"].endswith('"v": no volume plugin matched')
+
+
+@pytest.mark.parametrize("phase", ["Pending", "Lost"])
+def test_a_claim_that_calls_itself_bound_gets_no_volume_of_another_class(phase: str) -> None:
+    w = world()
+    volume(w, "v", storageClassName="gold")
+    claim(w, "c", cls="", **{BIND_COMPLETED: "yes"})
+    change(w, CLAIMS, "c", spec={"volumeName": "v"}, status={"phase": phase})
+    w.settle()
+    assert (state(w)["c"][0], state(w)["v"][0]) == (phase, "Available")
+    assert reasons(w) == {"VolumeMismatch"}

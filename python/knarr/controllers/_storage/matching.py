@@ -8,7 +8,7 @@ from functools import cached_property
 from typing import Final
 
 from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Class, Node, Volume, volumes_naming
-from knarr.controllers.runtime.declare import Views
+from knarr.controllers.runtime.declare import Identity, Views
 from knarr.kits.quantity import amount
 
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
@@ -45,9 +45,13 @@ class Matcher:
             if node is None or found.provisioner != NO_PROVISIONER:
                 return
         selector = claim.get("selector")
-        selected = {volume.name for volume in self._views[Volume].selected(selector, "")} if selector else None
+        selected: set[str] | None = None
         for volume in volumes:
-            if volume.storage_class != claim.storage_class or (selected is not None and volume.name not in selected):
+            if volume.storage_class != claim.storage_class:
+                continue
+            if selector and selected is None:
+                selected = {each.name for each in self._views[Identity].selected(selector, "")}
+            if selected is not None and volume.name not in selected:
                 continue
             if not mismatch(volume, claim) and (node is None or _reaches(volume, node)):
                 yield volume
