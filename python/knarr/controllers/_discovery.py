@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Question, Views
@@ -9,7 +11,8 @@ from knarr.controllers.runtime.declare import Question, Views
 
 def find_resource(views: Views, reference: Object) -> Resource | None:
     """The resource of a reference with `apiVersion` and `kind`. Its version may no longer be served."""
-    group, _, version = reference.get("apiVersion", "").rpartition("/")
+    # Users write the reference, so it must not choose another path or add a query.
+    group, _, version = (quote(part, safe="") for part in reference.get("apiVersion", "").rpartition("/"))
     kind = reference["kind"]
     if not group:
         return _resource_in(views, "", "v1", kind)

@@ -10,7 +10,7 @@ from typing import Protocol, TypeVar
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Resource
-from knarr.controllers.runtime.declare import Outdated, Question, Views
+from knarr.controllers.runtime.declare import Identity, Outdated, Question, Views
 
 
 class Row(Protocol):
@@ -28,6 +28,13 @@ R = TypeVar("R", bound=Row)
 def beside(owner: Row, rows: Iterable[R]) -> list[R]:
     """The rows in the owner's namespace. An object in any other can name its uid too, but does not belong to it."""
     return [row for row in rows if row.namespace == owner.namespace]
+
+
+def controlled(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
+    """Like `beside`, for kinds with free-form JSON: an object of another namespace is not even decoded, which could
+    fail. The controller must also watch the kind as `Identity`."""
+    names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
+    return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
 
 def adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:

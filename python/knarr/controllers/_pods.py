@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
-from typing import Any
+from typing import Any, Final
 
 from knarr.client.protocol import Object
+from knarr.codec import json_dumps
 from knarr.controllers.runtime.objects import parse_time
+
+PLAN_BYTES_MAX: Final = 8 << 20
+"""The JSON of the objects that one plan creates. All of them are built first, even if a quota then refuses them."""
+
+
+def burst(template: object, extra_bytes: int = 0) -> int:
+    """How many pods of a template one plan may create. extra_bytes: what is created with each."""
+    return max(1, PLAN_BYTES_MAX // (len(json_dumps(template)) + extra_bytes))
 
 
 def pod_of(template: dict[str, Any] | None, owner: Object) -> Object:

@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
 from knarr.controllers._ownership import adoptable, beside
-from knarr.controllers._pods import available_in, pod_of
+from knarr.controllers._pods import available_in, burst, pod_of
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     PODS,
@@ -204,7 +204,7 @@ def _manage(work: _Work, active: int) -> None:
         made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
         failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
         body = pod_of(found.template, controller_reference(work.resource, found.name, found.uid))
-        for group in slow_start(min(missing, _BURST)):
+        for group in slow_start(min(missing, _BURST, burst(body))):
             plan.writes.append(
                 Write("create", PODS, found.namespace, body=body, group=group, on_success=made, on_failure=failed)
             )
@@ -238,14 +238,13 @@ def _related(views: Views, found: Owner) -> Counter[str]:
     """The number of active pods per node, of this owner and its siblings (other sets of the same Deployment). Pods that
     share a node are deleted first."""
     count: Counter[str] = Counter()
-    members = [found]
+    members = {found.uid}
     owners = views[Related].of_uid(found.uid)
     for owner in (owners.owners if owners else None) or ():
         if owner.get("controller"):
-            siblings = [row for row in views[Owner].controlled_by(owner["uid"]) if row.uid != found.uid]
-            members.extend(siblings)
+            members.update(row.uid for row in beside(found, views[Related].controlled_by(owner["uid"])))
     for member in members:
-        for pod in beside(found, views[Pod].controlled_by(member.uid)):
+        for pod in beside(found, views[Pod].controlled_by(member)):
             if pod.node and _active(pod):
                 count[pod.node] += 1
     return count

@@ -8,14 +8,15 @@ number. Source: kubernetes `pkg/controller/history/controller_history.go`.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from itertools import count
 from typing import Annotated, Any, Final, NamedTuple, Protocol
 
 from knarr.client.protocol import Object, Resource
 from knarr.codec import json_dumps
-from knarr.controllers._ownership import adoptable, beside
-from knarr.controllers.runtime.declare import Views, Watch, paths_of
+from knarr.controllers._ownership import adoptable, controlled
+from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
 from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, adopt, controller_reference, safe_name
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
@@ -77,11 +78,11 @@ class Newest:
     duplicates: tuple[Revision, ...] = ()
 
 
-def watch(resource: Resource, row: type[Set]) -> Watch:
+def watches(resource: Resource, row: type[Set]) -> tuple[Watch, Watch]:
     """Revisions wake their set, and the sets that may adopt them or are waiting for their name."""
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
-    return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True)
+    return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True), Watch(CONTROLLER_REVISIONS, Identity)
 
 
 def data_of(template: dict[str, Any] | None) -> Object:
@@ -100,20 +101,23 @@ def _without_nulls(value: Any) -> Any:
     return [_without_nulls(held) for held in value] if isinstance(value, list) else value
 
 
-def data_hash(data: Object, collisions: int) -> str:
-    """The same hash as in kube-controller-manager for a StatefulSet: FNV-1 of the data's text and the number of
-    collisions."""
-    text = json_dumps(data) + str(collisions).encode()
-    value = 0x811C9DC5
+def data_hashes(data: Object, collisions: int) -> Iterator[str]:
+    """The same hashes as in kube-controller-manager for a StatefulSet, for this number of collisions and all higher
+    ones: FNV-1 of the data's text and the number."""
+    common = _fnv1(0x811C9DC5, json_dumps(data))
+    return (safe_name(_fnv1(common, str(number).encode())) for number in count(collisions))
+
+
+def _fnv1(value: int, text: bytes) -> int:
     for byte in text:
         value = ((value * 0x01000193) & 0xFFFFFFFF) ^ byte
-    return safe_name(value)
+    return value
 
 
 def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Revision]:
     """The revisions of a set, oldest template first. Those without a controller are adopted."""
     lens = views[Revision]
-    revisions = beside(found, lens.controlled_by(found.uid))
+    revisions = controlled(views, Revision, found.namespace, found.uid)
     for orphan in adoptable(views, resource, found, lens.orphans(found.selector, found.namespace)):
         owner = controller_reference(resource, found.name, found.uid)
         plan.writes.append(adopt(CONTROLLER_REVISIONS, orphan.namespace, orphan.name, orphan.uid, owner))
@@ -138,8 +142,7 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
                 Write("patch", CONTROLLER_REVISIONS, same.namespace, same.name, {"revision": number}, uid=same.uid)
             )
         return Newest(same.name, same.hash(label), collisions, tuple(equal[:-1]))
-    while True:
-        digest = data_hash(data, collisions)
+    for digest in data_hashes(data, collisions):
         name = f"{found.name[:_PREFIX_MAX]}-{digest}"
         taken = views[Revision].get(found.namespace, name)
         if taken is None:

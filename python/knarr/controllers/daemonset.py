@@ -10,6 +10,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Final
@@ -19,6 +20,7 @@ from knarr.controllers import _revisions
 from knarr.controllers._daemonset.nodes import REVISION, Choice, DaemonSet, Node, Pod, make
 from knarr.controllers._daemonset.rollout import Step, is_new, replace, surges
 from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._pods import burst
 from knarr.controllers._revisions import Newest, Revision
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
@@ -70,6 +72,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[DaemonSet].get(*split(key))
     if found is None or found.deleted is not None:
         # While it is being deleted, its revisions are deleted too, in any order, so no decisions are possible.
+        views.memory.pop(key, None)
         return plan
     revisions = _revisions.history(views, plan, DAEMON_SETS, found)
     newest = _revisions.newest(views, plan, DAEMON_SETS, found, revisions, REVISION)
@@ -82,13 +85,32 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             work.wanted.add(node.name)
         if stays:
             work.staying.add(node.name)
+    refusals: Counter[str] = views.memory.get(key) or Counter()
     step = _manage(work)
     if found.rolling is not None and not step.delete and not step.create:
-        step = replace(found, work.pods, work.wanted, newest.hash, now)
+        step = replace(found, work.pods, work.wanted, newest.hash, now, refusals)
+    step.create.sort(key=refusals.__getitem__)
+    _count_refusals(work, key, step, refusals)
     _write_status(work)
     _execute(work, step)
     _tidy_history(work, revisions, pods)
     return plan
+
+
+def _count_refusals(work: _Work, key: str, step: Step, refusals: Counter[str]) -> None:
+    """A refused write ends the plan, and admission may refuse only some nodes. So the nodes of a failed step go after
+    the others next time, and its first node goes last. Kubernetes gets there by taking nodes in a random order."""
+    nodes = [*step.create, *(pod.target for pod in step.delete)]
+    if not nodes:
+        work.views.memory.pop(key, None)
+        return
+
+    def failed(error: str) -> list[Write]:
+        counts = refusals + Counter([*nodes, nodes[0]])
+        work.views.memory[key] = Counter({node: counts[node] for node in counts.keys() & work.staying})
+        return []
+
+    work.plan.failed = failed
 
 
 def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
@@ -109,8 +131,8 @@ def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
 
 def _tidy_history(work: _Work, revisions: list[Revision], pods: list[Pod]) -> None:
     """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
-    newest = work.newest
-    past = [row for row in revisions if row.name != newest.name and row not in newest.duplicates]
+    current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
+    past = [row for row in revisions if row.name not in current]
     hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
     used = {row.name for row in past if row.hash(REVISION) in hashes}
     work.plan.writes += _revisions.forget(work.found, past, used, _FIRST)
@@ -222,7 +244,7 @@ def _execute(work: _Work, step: Step) -> None:
     regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
     made = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
     not_made = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
-    nodes = step.create[:_BURST]
+    nodes = step.create[: min(_BURST, burst(found.template))]
     for node, batch in zip(nodes, slow_start(len(nodes)), strict=True):
         body = make(found, work.newest.hash, node)
         work.plan.writes.append(
@@ -308,7 +330,7 @@ CONTROLLER = Controller(
     source="daemonset-controller",
     watches=(
         Watch(DAEMON_SETS, DaemonSet, (Itself(),)),
-        _revisions.watch(DAEMON_SETS, DaemonSet),
+        *_revisions.watches(DAEMON_SETS, DaemonSet),
         Watch(NODES, Node, (Every(DaemonSet),)),
         Watch(
             PODS,

@@ -21,8 +21,8 @@ from knarr.controllers._annotations import NUMBER_MAX, number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers._deployment.template import HASH, template_key
-from knarr.controllers._ownership import adoptable, beside
-from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
+from knarr.controllers._ownership import adoptable, beside, controlled
+from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     DEPLOYMENTS,
     PODS,
@@ -124,14 +124,13 @@ def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str,
     """(the deployment's sets, whether others are being adopted). Also releases sets that no longer match the
     selector."""
     lens = views[ReplicaSet]
-    strays = beside(deployment, lens.strays(deployment.uid, selector))
+    strays = beside(deployment, views[Identity].strays(deployment.uid, selector))
     gone = {row.uid for row in strays}
-    sets = [row for row in beside(deployment, lens.controlled_by(deployment.uid)) if row.uid not in gone]
+    sets = [row for row in controlled(views, ReplicaSet, deployment.namespace, deployment.uid) if row.uid not in gone]
     adopting = False
     if deployment.deleted is None:
         owner = controller_reference(DEPLOYMENTS, deployment.name, deployment.uid)
-        for row in strays:
-            plan.writes.append(release(REPLICA_SETS, row.namespace, row.name, row.uid, deployment.uid))
+        plan.writes += (release(REPLICA_SETS, row.namespace, row.name, row.uid, deployment.uid) for row in strays)
         orphans = (row for row in lens.orphans(selector, deployment.namespace) if row.deleted is None)
         for row in adoptable(views, DEPLOYMENTS, deployment, orphans):
             plan.writes.append(adopt(REPLICA_SETS, row.namespace, row.name, row.uid, owner))
@@ -436,6 +435,7 @@ CONTROLLER = Controller(
             ),
             labels=True,
         ),
+        Watch(REPLICA_SETS, Identity),
         Watch(PODS, Pod),
     ),
     writes=(

@@ -67,6 +67,11 @@ def _dependents(views: Views, uid: str) -> list[Found]:
     return [Found(resource, row) for resource, lens in views.catalog.entries.items() for row in lens.owned_by(uid)]
 
 
+def _own_dependents(views: Views, owner: Meta) -> list[Found]:
+    """An object of another namespace can name the uid too, but must not hold up its deletion."""
+    return [each for each in _dependents(views, owner.uid) if owner.namespace in ("", each.row.namespace)]
+
+
 def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
     """An object that is not being deleted and has owners. gone: the uid of an owner whose deletion was seen. Another
     owner that no view knows may be newer than the view, so the server is asked before anything is deleted."""
@@ -107,14 +112,15 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
             waiting.append(owner)
         else:
             solid.append(owner)
+    group = 1 if checks else 0  # the checks of another dependent may keep failing
     if solid:
-        dropped = [owner["uid"] for owner in (*dangling, *waiting)]
+        dropped = {owner["uid"] for owner in (*dangling, *waiting)}
         if dropped:
-            plan.writes += [*checks, _without(found, dropped)]
+            plan.writes += [*checks, _without(found, dropped, group)]
         return
     if waiting and _has_blocking(views, row):
         # Its own dependents block it, so it is deleted in the foreground, after them.
-        plan.writes += [*checks, _delete(found, "Foreground")]
+        plan.writes += [*checks, _delete(found, "Foreground", group)]
         return
     if waiting or dangling:
         if _ORPHAN in (row.finalizers or []):
@@ -123,7 +129,7 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
             policy = "Foreground"
         else:
             policy = "Background"
-        plan.writes += [*checks, _delete(found, policy)]
+        plan.writes += [*checks, _delete(found, policy, group)]
 
 
 def _invalid_namespace(found: Found, owner: dict[str, Any]) -> Event:
@@ -145,7 +151,7 @@ def _owner(where: tuple[Resource, Lens[Meta]], row: Meta, owner: dict[str, Any])
 
 
 def _has_blocking(views: Views, row: Meta) -> bool:
-    return any(_blocks(dependent.row, row.uid) for dependent in _dependents(views, row.uid))
+    return any(_blocks(dependent.row, row.uid) for dependent in _own_dependents(views, row))
 
 
 def _blocks(dependent: Meta, uid: str) -> bool:
@@ -154,11 +160,7 @@ def _blocks(dependent: Meta, uid: str) -> bool:
 
 def _foreground(views: Views, plan: Plan, found: Found) -> None:
     """Delete the dependents; if none of them blocks, remove the finalizer."""
-    dependents = [
-        dependent
-        for dependent in _dependents(views, found.row.uid)
-        if dependent.row.namespace == found.row.namespace or not found.row.namespace
-    ]
+    dependents = _own_dependents(views, found.row)
     blocking = [dependent for dependent in dependents if _blocks(dependent.row, found.row.uid)]
     for dependent in dependents:
         _judge(views, plan, dependent)
@@ -189,8 +191,8 @@ def _in_circle(views: Views, uid: str) -> bool:
 
 
 def _orphan(views: Views, plan: Plan, found: Found) -> None:
-    for dependent in _dependents(views, found.row.uid):
-        plan.writes.append(_without(dependent, [found.row.uid]))
+    for dependent in _own_dependents(views, found.row):
+        plan.writes.append(_without(dependent, {found.row.uid}, 1))
     if not views.catalog.unlisted:
         plan.writes.append(_finalized(found, _ORPHAN))
     else:
@@ -201,14 +203,22 @@ def _orphan(views: Views, plan: Plan, found: Found) -> None:
         plan.requeue_after = _UNKNOWN_PERIOD
 
 
-def _without(found: Found, uids: list[str]) -> Write:
+def _without(found: Found, uids: set[str], group: int) -> Write:
     """Remove owner references. A JSON merge patch works for every kind; the revision makes sure that the references are
     current."""
     resource, row = found
     kept = [owner for owner in row.owners or [] if owner.get("uid") not in uids]
     body = {"metadata": {"ownerReferences": kept or None}}
     return Write(
-        "patch", resource, row.namespace, row.name, body, uid=row.uid, revision=row.revision, missing_ok=True, group=1
+        "patch",
+        resource,
+        row.namespace,
+        row.name,
+        body,
+        uid=row.uid,
+        revision=row.revision,
+        missing_ok=True,
+        group=group,
     )
 
 
@@ -230,7 +240,7 @@ def _finalized(found: Found, finalizer: str) -> Write:
     )
 
 
-def _delete(found: Found, policy: str) -> Write:
+def _delete(found: Found, policy: str, group: int) -> Write:
     """Check the revision too: if its owners have changed meanwhile, decide again."""
     resource, row = found
     return Write(
@@ -242,7 +252,7 @@ def _delete(found: Found, policy: str) -> Write:
         revision=row.revision,
         propagation=policy,
         missing_ok=True,
-        group=1,
+        group=group,
     )
 
 

@@ -37,6 +37,7 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 
 _PERIOD: Final = 15.0  # seconds between two checks
+METRICS_MAX: Final = 100  # each is computed over all pods, and may need a request
 _TOLERANCE: Final = 0.1
 _METRICS: Final = Resource("metrics.k8s.io", "v1beta1", "pods", "PodMetrics")
 _KNOWN: Final = {
@@ -243,6 +244,10 @@ def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
         message = "the HPA target's scale is missing a selector"
         look.set("ScalingActive", "False", "InvalidSelector", message)
         return Found(None, "", [], "selector is required")
+    if len(hpa.spec["metrics"]) > METRICS_MAX:
+        message = f"an autoscaler may have at most {METRICS_MAX} metrics"
+        look.set("ScalingActive", "False", "TooManyMetrics", message)
+        return Found(None, "", [], message)
     chosen = f"?labelSelector={quote(selector, safe='')}"
     needed = (PODS, _METRICS) if any(each["type"] in _OF_RESOURCES for each in hpa.spec["metrics"]) else (PODS,)
     listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in needed))

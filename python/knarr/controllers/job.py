@@ -18,6 +18,7 @@ from knarr.controllers._job.count import Change, Count, Ending, Numbers, release
 from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Maker, Outcome, Pod, value
 from knarr.controllers._job.restarts import Restarts
 from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._pods import burst
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import PODS, controller_reference, parse_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
@@ -208,7 +209,7 @@ def _manage(count: Count, plan: Plan, numbers: Numbers, pause: float) -> Numbers
     if pause:
         _look_again(plan, pause)
         return numbers
-    made = _make(count, plan, min(missing, _burst(count)))
+    made = _make(count, plan, min(missing, _burst(count), burst(spec.get("template"))))
     return Numbers(numbers.active + made, numbers.ready, numbers.terminating)
 
 

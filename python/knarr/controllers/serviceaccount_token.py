@@ -13,7 +13,7 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
+from knarr.controllers.runtime.declare import Controller, Question, Unanswered, Views, Watch, Writes
 from knarr.controllers.runtime.objects import SECRETS, SERVICE_ACCOUNTS, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
@@ -53,9 +53,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     namespace = split(key)[1]
     secrets = [each for each in views[Secret].with_field("type", TYPE) if each.namespace == namespace and each.account]
-    for secret in secrets:
-        if secret.deleted is None:
+    questions: list[Question] = []
+    for secret in (each for each in secrets if each.deleted is None):
+        try:
             _settle(views, plan, secret)
+        except Unanswered as unanswered:
+            questions += unanswered.questions
+    views.ask(*dict.fromkeys(questions))  # together, because each round of requests repeats the reconcile
     there = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in there}
     # remembered until the list is seen without it, because the write may fail

@@ -20,7 +20,7 @@ from typing import Any, Final, Literal
 from knarr.client.protocol import Object
 from knarr.controllers import _revisions
 from knarr.controllers._ownership import adoptable, beside
-from knarr.controllers._pods import available_in
+from knarr.controllers._pods import available_in, burst
 from knarr.controllers._revisions import Newest
 from knarr.controllers._statefulset import claims
 from knarr.controllers._statefulset.claims import Claim
@@ -57,7 +57,7 @@ _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the stat
 class _Work:
     """The state of one reconcile. kept, beyond: members within the set's ordinals, and those to remove, highest first.
     owners: the patches of each member's claims. replaced: the member that is deleted for an update. group: that of the
-    writes that wait for the new pods."""
+    writes that wait for the new pods. room: for how many more pods the plan may create objects."""
 
     views: Views
     plan: Plan
@@ -69,6 +69,7 @@ class _Work:
     owners: dict[str, list[Write]] = field(default_factory=dict)
     replaced: Member | None = None
     group: int = _FIRST
+    room: int = 0
 
     def wait(self, pod: Pod) -> float | None:
         return available_in(pod.ready, pod.ready_since, self.found.min_ready, self.now)
@@ -119,6 +120,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[StatefulSet].get(*split(key))
     if found is None:
         return plan
+    if (warning := claims.beyond_limits(found)) is not None:
+        return Plan(events=[warning])
     work = _Work(views, plan, found, now)
     pods = _claim(work)
     if found.deleted is not None:
@@ -134,6 +137,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if not work.templates.get(current):
         current = newest.name
     work.kept, work.beyond = members(found, pods, current, newest.name)
+    work.room = min(burst(work.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name})
     _protect(work)
     if _keep(work) and _shrink(work):
         _roll(work, newest.name)
@@ -176,7 +180,7 @@ def _protect(work: _Work) -> None:
 
 
 def _keep(work: _Work) -> bool:
-    """Create or update the wanted pods; False: an ordered set waits for one of them."""
+    """Create or update the wanted pods; False: an ordered set waits for one of them, or some are left for later."""
     found = work.found
     missing: list[Member] = []
     for member in work.kept:
@@ -197,7 +201,7 @@ def _keep(work: _Work) -> bool:
             _create(work, missing)
             return False
     _create(work, missing)
-    return True
+    return len(missing) <= work.room
 
 
 def _may_create(work: _Work, member: Member) -> bool:
@@ -215,8 +219,11 @@ def _may_create(work: _Work, member: Member) -> bool:
 
 def _mend(work: _Work, member: Member, pod: Pod) -> None:
     """Repairs of a wanted pod: its claims, their owners, the labels with its ordinal."""
-    if pod.phase == "Pending":
-        work.plan.writes += claims.missing(work.views, work.found, member, _FIRST)
+    if pod.phase == "Pending" and work.room and (new := claims.missing(work.views, work.found, member, _FIRST)):
+        work.plan.writes += new
+        work.room -= 1
+        if not work.room:  # a claim without the set's labels wakes nobody
+            work.look_again(_CLAIM_PAUSE_MIN)
     _retain(work, member, beyond=False)
     if not has_identity(pod):
         work.write("patch", member, _FIRST, {"metadata": {"labels": identity(member)}})
@@ -242,7 +249,8 @@ def _create(work: _Work, missing: Sequence[Member]) -> None:
     def obstacles(member: Member) -> tuple[bool, bool]:
         return views[Pod].get(found.namespace, member.name) is not None, not claims.complete(views, found, member)
 
-    batches = zip(slow_start(len(missing)), sorted(missing, key=obstacles), strict=True)
+    chosen = sorted(missing, key=obstacles)[: work.room]
+    batches = zip(slow_start(len(chosen)), chosen, strict=True)
     for _, pairs in groupby(batches, key=lambda pair: pair[0]):
         batch = [member for _, member in pairs]
         if new := [write for member in batch for write in claims.missing(views, found, member, work.group)]:
@@ -336,7 +344,7 @@ CONTROLLER = Controller(
     account="statefulset-controller",
     watches=(
         Watch(STATEFUL_SETS, StatefulSet, (Itself(),)),
-        _revisions.watch(STATEFUL_SETS, StatefulSet),
+        *_revisions.watches(STATEFUL_SETS, StatefulSet),
         Watch(CLAIMS, Claim, (SelectedBy(StatefulSet, "spec.selector"), ItsController(STATEFUL_SETS.kind))),
         Watch(
             PODS,

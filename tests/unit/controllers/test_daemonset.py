@@ -18,7 +18,8 @@ from knarr.client.protocol import Object
 from knarr.controllers import daemonset
 from knarr.controllers._daemonset.nodes import GENERATION, REVISION, Choice, DaemonSet, Node
 from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS, format_time
-from support import World, make_ready, settle
+from knarr.controllers.runtime.plan import Write
+from support import Refused, World, make_ready, settle
 
 LABELS = {"app": "logs"}
 
@@ -350,3 +351,25 @@ def test_it_settles_whatever_fails_and_then_writes_nothing(
     assert w.plan("daemonset", "n/logs").writes == []
     wanted = len(placed(w))
     assert [status(w).get(f, 0) for f in ("numberReady", "updatedNumberScheduled", "numberAvailable")] == [wanted] * 3
+
+
+@pytest.mark.parametrize("surge", [False, True])
+def test_nodes_whose_pods_are_refused_hold_up_no_others(surge: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    w = world(6, "a" if surge else "b", 0, 1)
+    if surge:
+        settle(w)
+        change(w, "b", 0, 1)
+    write = w.write
+
+    def admit(one: Write) -> Object:
+        if one.verb == "create" and any(f"'{name}'" in str(one.body) for name in ("n0", "n1", "n3")):
+            raise Refused("denied")
+        return write(one)
+
+    monkeypatch.setattr(w, "write", admit)
+    for _ in range(20):
+        w.step("daemonset", "n/logs")
+        make_ready(w)
+    updated = [pod["spec"]["nodeName"] for pod in w.of(PODS) if pod["spec"]["containers"][0]["image"] == "b"]
+    assert sorted(updated) == ["n2", "n4", "n5"]
+    assert status(w)["numberReady"] == (6 if surge else 3)

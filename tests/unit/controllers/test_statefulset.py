@@ -278,7 +278,7 @@ def test_the_hash_is_that_of_kubernetes() -> None:
     for byte in text:
         value = (value * 16777619 % 2**32) ^ byte
     alphabet = "bcdfghjklmnpqrstvwxz2456789"
-    assert _revisions.data_hash(data, 0) == "".join(alphabet[ord(digit) % 27] for digit in str(value))
+    assert next(_revisions.data_hashes(data, 0)) == "".join(alphabet[ord(digit) % 27] for digit in str(value))
 
 
 CLAIM = {"metadata": {"name": "data", "labels": {"a": "b"}}, "spec": {"accessModes": ["ReadWriteOnce"]}}

@@ -79,14 +79,18 @@ class Schedule:
         interval."""
         if self._times.every:
             return now - (now - first) % self._times.every
-        # Schedules may be irregular: go back further and further, then forward from there.
-        found = first
+        # Schedules may be irregular: go back further and further, then bisect, because a dense one has many times.
         while (following := self.after(max(first, now - distance))) is None or following > now:
             if now - distance <= first:
                 return first
             distance *= 2
-        while following is not None and following <= now:
-            found, following = following, self.after(following)
+        found, end = following, now  # there is no time after `end` until now
+        while found < end:
+            middle = (found + end) // 2
+            if (following := self.after(middle)) is not None and following <= now:
+                found = following
+            else:
+                end = middle
         return found
 
     def _on(self, day: date) -> bool:

@@ -59,11 +59,20 @@ def _pair(found: DaemonSet, pods: list[Pod], digest: str) -> Pair:
     return (new[0] if new else None), (old[0] if old else None)
 
 
-def replace(found: DaemonSet, on_nodes: Mapping[str, list[Pod]], wanted: set[str], digest: str, now: datetime) -> Step:
-    """The next step. on_nodes: the pods of each node; wanted: the nodes that should have one."""
+def replace(
+    found: DaemonSet,
+    on_nodes: Mapping[str, list[Pod]],
+    wanted: set[str],
+    digest: str,
+    now: datetime,
+    refusals: Mapping[str, int],
+) -> Step:
+    """The next step. on_nodes: the pods of each node; wanted: the nodes that should have one. Nodes with
+    fewer refusals go first."""
     bounds = found.rolling or {}
     unavailable, surge = (scaled(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge"))
-    pairs = {node: _pair(found, on_nodes.get(node, []), digest) for node in sorted(wanted | on_nodes.keys())}
+    nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
+    pairs = {node: _pair(found, on_nodes.get(node, []), digest) for node in nodes}
 
     def available(pod: Pod | None) -> bool:
         return pod is not None and pod.wait(found, now) == 0.0

@@ -176,10 +176,8 @@ def annotations_for(
         change[REVISION] = str(revision)
         if exists and old:
             history = [entry for entry in current.get(HISTORY, "").split(",") if entry]
-            history.append(old)
-            while len(",".join(history)) > _HISTORY_MAX:
-                history.pop(0)
-            change[HISTORY] = ",".join(history)
+            recent = ",".join(["", *history, old])[-_HISTORY_MAX - 1 :]
+            change[HISTORY] = recent.partition(",")[2]  # only whole entries
     return change
 
 
@@ -268,9 +266,13 @@ def _keep_available(deployment: Deployment, active: list[ReplicaSet], shares: di
     alone turn 6 available and 4 broken pods into 2 and 2 when 3 must stay. active: oldest first."""
     after = dict(shares)
     short = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)
+    givers = active[::-1]
     for taker in reversed(active):
-        for giver in active:
-            moved = max(0, min(short, taker.available - after[taker.uid], after[giver.uid] - giver.available))
+        while givers and (wanted := min(short, taker.available - after[taker.uid])) > 0:
+            giver = givers[-1]
+            moved = max(0, min(wanted, after[giver.uid] - giver.available))
+            if not moved:
+                givers.pop()
             after[taker.uid] += moved
             after[giver.uid] -= moved
             short -= moved

@@ -12,12 +12,16 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.codec import json_dumps
 from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers._statefulset.pods import Member, StatefulSet, ordinal_of
 from knarr.controllers.runtime.declare import Outdated, Question, Views
 from knarr.controllers.runtime.objects import CLAIMS, PODS, STATEFUL_SETS, controller_reference
 from knarr.controllers.runtime.plan import Event, Write, reference
 
+TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
+_WRITE_BYTES: Final = 1024  # what a new claim costs beyond its template: names, owner and Events
 _CONFLICT: Final = (  # as Kubernetes spells it
     "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, "
     "the retention policy is ignored for this claim"
@@ -40,6 +44,20 @@ def _named(template: dict[str, Any], member: Member) -> str:
 def _existing(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
     rows = (views[Claim].get(found.namespace, _named(template, member)) for template in found.claims)
     return [row for row in rows if row is not None]
+
+
+def bytes_per_pod(found: StatefulSet) -> int:
+    """Each claim also gets the selector's labels."""
+    return len(json_dumps(found.claims)) + len(found.claims) * (len(json_dumps(found.selector)) + _WRITE_BYTES)
+
+
+def beyond_limits(found: StatefulSet) -> Event | None:
+    """A warning for a set whose claims would take too much of the controllers' time or memory."""
+    if len(found.claims) <= TEMPLATES_MAX and bytes_per_pod(found) <= PLAN_BYTES_MAX:
+        return None
+    limits = f"at most {TEMPLATES_MAX} claims, whose objects have {PLAN_BYTES_MAX >> 20} MiB in all"
+    text = f"the StatefulSet is not reconciled: volumeClaimTemplates may give a pod {limits}"
+    return Event(reference(STATEFUL_SETS, found.namespace, found.name, found.uid), "TooManyClaims", text, "Warning")
 
 
 def missing(views: Views, found: StatefulSet, member: Member, group: int) -> list[Write]:
