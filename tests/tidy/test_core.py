@@ -28,6 +28,7 @@ IMPORTERS = {
     "apiserver/log_search/victorialogs.py": "queries and rows of VictoriaLogs",
     "apiserver/metrics.py": "the metrics of the store",
     "apiserver/quota.py": "the quota of the store",
+    "apiserver/running_pods.py": "a view that picks the fields of pods for their metrics",
     "apiserver/server.py": "the composition of the server",
     "client/encryption_file.py": "the ids of keys",
     "apiserver/audit/__init__.py": "the start of the audit log",
