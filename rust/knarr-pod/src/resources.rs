@@ -15,6 +15,10 @@ pub const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 /// Amounts that can be added over the containers of a pod.
 pub trait Amounts: Clone + Default {
     fn add(&mut self, other: &Self);
+    /// Like `add`, but it may leave out the resources that only `other` has.
+    fn add_common(&mut self, other: &Self) {
+        self.add(other);
+    }
     /// The larger value for each resource.
     fn raise_to(&mut self, other: &Self);
 }
@@ -34,9 +38,9 @@ pub fn together<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
         if is_sidecar(container) {
             sum.add(&asked);
             sidecars.add(&asked);
-            floor.raise_to(&sidecars);
         } else {
-            asked.add(&sidecars);
+            // The sum already covers what only the sidecars ask for.
+            asked.add_common(&sidecars);
             floor.raise_to(&asked);
         }
     }
@@ -62,6 +66,14 @@ impl Quantities {
 impl Amounts for Quantities {
     fn add(&mut self, other: &Self) {
         other.0.iter().for_each(|(name, quantity)| self.add_one(name, *quantity));
+    }
+
+    fn add_common(&mut self, other: &Self) {
+        for (name, sum) in &mut self.0 {
+            if let Some(quantity) = other.0.get(name) {
+                *sum = sum.add(quantity);
+            }
+        }
     }
 
     fn raise_to(&mut self, other: &Self) {
@@ -104,6 +116,13 @@ impl Amounts for Resources {
         }
     }
 
+    fn add_common(&mut self, other: &Resources) {
+        self.add(&Resources { scalar: Vec::new(), ..*other });
+        for (name, amount) in &mut self.scalar {
+            *amount = amount.saturating_add(other.scalar(name));
+        }
+    }
+
     fn raise_to(&mut self, other: &Resources) {
         self.milli_cpu = self.milli_cpu.max(other.milli_cpu);
         self.memory = self.memory.max(other.memory);
@@ -122,7 +141,9 @@ impl Resources {
     /// Fractions are rounded up.
     pub fn from_list(list: Option<&Value>) -> Self {
         let mut found = Resources::default();
-        for (name, value) in list.and_then(Value::as_map).into_iter().flat_map(|map| map.iter()) {
+        let mut entries: Vec<_> = list.and_then(Value::as_map).into_iter().flat_map(|map| map.iter()).collect();
+        entries.sort_unstable_by_key(|(name, _)| *name); // so that each is appended
+        for (name, value) in entries {
             found.set(name, value);
         }
         found
@@ -136,7 +157,9 @@ impl Resources {
             "ephemeral-storage" => self.storage = amount(value, false),
             "pods" => {}
             _ => {
-                self.scalar.retain(|(n, _)| n != name);
+                if let Ok(at) = self.scalar.binary_search_by(|(n, _)| n.as_str().cmp(name)) {
+                    self.scalar.remove(at);
+                }
                 self.add_scalar(name, amount(value, false));
             }
         }
@@ -242,6 +265,14 @@ mod tests {
         assert_eq!(cpu(&spec(vec![asks("2"), sidecar("1")])), 2500);
         assert_eq!(pod_requests(&spec(vec![sidecar("1")]), (0, 0)).memory, 3 * 1024);
         assert_eq!(pod_limits(&spec(vec![sidecar("1")])).milli_cpu, 2500);
+    }
+
+    #[test]
+    fn extended_resources_of_sidecars_count_for_later_init_containers() {
+        let sidecar = value!({ "restartPolicy": "Always", "resources": { "requests": { "x/b": "2", "x/a": "1" } } });
+        let spec =
+            value!({ "initContainers": [(sidecar), { "resources": { "requests": { "x/c": "8", "x/b": "4" } } }] });
+        assert_eq!(pod_requests(&spec, (0, 0)).scalar, [("x/a".into(), 1), ("x/b".into(), 6), ("x/c".into(), 8)]);
     }
 
     #[test]

@@ -10,6 +10,8 @@
 //! Labels, taints, the name and `unschedulable` change rarely. Each such change adds the node's ordinal to a log, which
 //! the classes use to update their bitmaps.
 
+use std::collections::BTreeMap;
+
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::amount;
 use knarr_pod::{HostPort, Resources, Taint, labels_of, taints_of};
@@ -62,7 +64,7 @@ pub struct Nodes {
     pub residents: Vec<Vec<(i64, Key)>>,
     pub ports: Vec<Vec<HostPort>>,
     pub scalar: Vec<Vec<(Str, i64)>>,
-    pub used_scalar: Vec<Vec<(Str, i64)>>,
+    pub used_scalar: Vec<BTreeMap<Str, i64>>,
     /// The disks that its pods mount without a claim.
     pub disks: Vec<Vec<Disk>>,
     pub images: Images,
@@ -167,9 +169,10 @@ impl Nodes {
         }
         for (name, amount) in &requests.scalar {
             let row = &mut self.used_scalar[i];
-            match row.iter_mut().find(|(n, _)| n == name) {
-                Some(entry) => entry.1 = entry.1.wrapping_add(amount.wrapping_mul(sign)),
-                None => row.push((name.clone(), amount.wrapping_mul(sign))),
+            let used = row.entry(name.clone()).or_default();
+            *used = used.wrapping_add(amount.wrapping_mul(sign));
+            if *used == 0 {
+                row.remove(name);
             }
         }
         take(&mut self.ports[i], &demands.ports, sign);
@@ -196,7 +199,7 @@ impl Nodes {
     /// A scalar resource: (allocatable, requested).
     pub fn scalar_of(&self, at: Ordinal, name: &str) -> (i64, i64) {
         let find = |row: &[(Str, i64)]| row.iter().find(|(n, _)| n == name).map_or(0, |(_, amount)| *amount);
-        (find(&self.scalar[at.index()]), find(&self.used_scalar[at.index()]))
+        (find(&self.scalar[at.index()]), self.used_scalar[at.index()].get(name).copied().unwrap_or(0))
     }
 
     /// The total number of changes. An up-to-date class stores this number.
@@ -247,7 +250,7 @@ impl Nodes {
                 self.residents.push(Vec::new());
                 self.ports.push(Vec::new());
                 self.scalar.push(Vec::new());
-                self.used_scalar.push(Vec::new());
+                self.used_scalar.push(BTreeMap::new());
                 self.disks.push(Vec::new());
                 at
             }
