@@ -52,7 +52,8 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     }
     let [question] = &request.queries[..] else { return finish(reply, ResponseCode::FormErr, &request, transport) };
     let (name, kind) = (question.name(), question.query_type());
-    let zone = Zone { index, domain: zone, spin };
+    let records_max = usize::from(bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
+    let zone = Zone { index, domain: zone, spin, records_max };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {

@@ -104,8 +104,9 @@ impl Index {
         self.namespaces.contains_key(namespace) || self.services.contains_key(namespace)
     }
 
-    /// The names of an address, up to the namespace: that of the Service that owns it, or else one for each endpoint.
-    pub fn names_of(&self, address: IpAddr) -> BTreeSet<String> {
+    /// The names of an address, up to the namespace: that of the Service that owns it, or else one for each endpoint,
+    /// up to `count_max`.
+    pub fn names_of(&self, address: IpAddr, count_max: usize) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for (_, owner) in self.reverse.range((address, Arc::default())..).take_while(|(each, _)| *each == address) {
             let (namespace, name) = &**owner;
@@ -113,7 +114,8 @@ impl Index {
             if service.addresses().contains(&address) {
                 return BTreeSet::from([format!("{name}.{namespace}")]);
             }
-            let endpoints = service.endpoints().iter().filter(|each| each.address == address);
+            let endpoints =
+                service.endpoints().iter().filter(|each| each.address == address).take(count_max - names.len());
             names.extend(endpoints.map(|each| format!("{}.{name}.{namespace}", each.label())));
         }
         names

@@ -14,16 +14,19 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::rc::Rc;
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
-use crate::index::{Index, Port, Service};
+use crate::index::{Endpoint, Index, Port, Service};
 
 /// Seconds that an answer may be kept. Short, because endpoints come and go.
 const TTL: u32 = 5;
 /// Aliases of aliases that are followed.
 const ALIASES_MAX: usize = 11;
+/// Pairs of an endpoint and a port that one query visits. A response has room for less than a tenth of them.
+const TARGETS_MAX: usize = 65_536;
 const SPECIFICATION: &str = "1.1.0";
 /// The namespace and name of the Service at which this server answers.
 const SERVER: (&str, &str) = ("kube-system", "kube-dns");
@@ -35,9 +38,9 @@ pub(crate) struct Records {
     pub additional: Vec<Record>,
 }
 
-/// An address and port that a name leads to. label: of an endpoint.
-struct Target {
-    label: Option<String>,
+/// An address and port that a name leads to.
+struct Target<'a> {
+    endpoint: Option<&'a Endpoint>,
     address: IpAddr,
     port: Option<u16>,
 }
@@ -48,6 +51,8 @@ pub(crate) struct Zone<'a> {
     pub domain: &'a str,
     /// Rotates the records of a name.
     pub spin: u32,
+    /// More than fit into the response. No further ones are made, however large a Service is.
+    pub records_max: usize,
 }
 
 impl Zone<'_> {
@@ -63,7 +68,7 @@ impl Zone<'_> {
 
     /// The names of an address, if `name` is a reverse name and the cluster has that address.
     pub fn reverse(&self, name: &Name, kind: RecordType) -> Option<Records> {
-        let names = self.index.names_of(with_labels(name, reverse_address)?);
+        let names = self.index.names_of(with_labels(name, reverse_address)?, self.records_max);
         let data = names.iter().filter_map(|each| self.name(&format!("{each}.svc"))).map(|each| RData::PTR(PTR(each)));
         (!names.is_empty()).then(|| records(name, kind, data))
     }
@@ -104,7 +109,7 @@ impl Zone<'_> {
             }
             [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
                 Service::External { name: target } if rest.is_empty() => alias(name, kind, target),
-                found => self.of_targets(name, kind, (service, namespace), targets(found, rest)),
+                found => self.of_targets(name, kind, (service, namespace), self.targets(found, rest, kind)?),
             },
             _ => None,
         })
@@ -120,70 +125,99 @@ impl Zone<'_> {
         Some(Records { additional, ..records(name, RecordType::NS, [RData::NS(NS(server))]) })
     }
 
-    fn of_targets(
+    fn of_targets<'s>(
         &self,
         name: &Name,
         kind: RecordType,
         (service, namespace): (&str, &str),
-        mut targets: Vec<Target>,
+        targets: impl Iterator<Item = Target<'s>>,
     ) -> Option<Records> {
-        let by = (self.spin as usize).checked_rem(targets.len())?;
-        targets.rotate_left(by);
-        let mut addresses = BTreeSet::new();
+        let mut targets = targets.take(TARGETS_MAX);
+        let first: Vec<_> = targets.by_ref().take(100).collect();
+        let weight = 100u16.checked_div(first.len() as u16)?;
+        let (targets, mut addresses) = (first.into_iter().chain(targets), BTreeSet::new());
         if kind != RecordType::SRV {
-            let unique = targets.iter().filter(|each| addresses.insert((None, each.address)));
-            return Some(records(name, kind, unique.map(|each| address_data(each.address))));
+            let asked = |address: &IpAddr| kind == RecordType::ANY || address_data(*address).record_type() == kind;
+            let unique = targets.map(|each| each.address).filter(asked).filter(|each| addresses.insert((None, *each)));
+            return Some(records(name, kind, unique.take(self.records_max).map(address_data)));
         }
-        let weight = (100 / targets.len()).max(1) as u16;
         let (mut found, mut ports) = (Records::default(), BTreeSet::new());
-        for Target { label, address, port } in &targets {
-            let prefix = label.as_ref().map(|label| format!("{label}.")).unwrap_or_default();
-            let (Some(port), Some(host)) = (port, self.name(&format!("{prefix}{service}.{namespace}.svc"))) else {
-                continue;
+        for Target { endpoint, address, port } in targets {
+            let Some(port) = port else { continue };
+            let label = endpoint.map(Endpoint::label);
+            let host = || {
+                let prefix = label.as_ref().map(|label| format!("{label}.")).unwrap_or_default();
+                self.name(&format!("{prefix}{service}.{namespace}.svc"))
             };
-            if addresses.insert((label.as_deref(), *address)) {
-                found.additional.push(Record::from_rdata(host.clone(), TTL, address_data(*address)));
+            if addresses.len() < self.records_max && addresses.insert((label.clone(), address)) {
+                found.additional.extend(host().map(|host| Record::from_rdata(host, TTL, address_data(address))));
             }
-            if ports.insert((label, port)) {
-                found.answers.push(Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, *port, host))));
+            if ports.insert((label.clone(), port)) {
+                let data = host().map(|host| RData::SRV(SRV::new(0, weight, port, host)));
+                found.answers.extend(data.map(|data| Record::from_rdata(name.clone(), TTL, data)));
+            }
+            if ports.len() == self.records_max {
+                break;
             }
         }
         Some(found)
     }
-}
 
-/// What `rest`.SERVICE leads to: the Service itself, an endpoint, or a port.
-fn targets(service: &Service, rest: &[&str]) -> Vec<Target> {
-    let (label, port, protocol) = match *rest {
-        [] => (None, "", ""),
-        [label] => (Some(label), "", ""),
-        [port, protocol] => (None, port, protocol),
-        _ => return Vec::new(),
-    };
-    let [port, protocol] = [port, protocol].map(|each| each.strip_prefix('_').unwrap_or(each));
-    let mut found = Vec::new();
-    let mut add = |label: Option<String>, address: IpAddr, ports: &[Port]| {
-        if ports.is_empty() && port.is_empty() && protocol.is_empty() {
-            found.push(Target { label: label.clone(), address, port: None });
-        }
-        let selects = |asked: &str, actual: &str| asked.is_empty() || asked == actual;
-        let selected = ports.iter().filter(|each| selects(port, &each.name) && selects(protocol, &each.protocol));
-        found.extend(selected.map(|each| Target { label: label.clone(), address, port: Some(each.number) }));
-    };
-    match service {
-        Service::Cluster { addresses, ports, .. } if label.is_none() => {
-            addresses.iter().for_each(|address| add(None, *address, ports));
-        }
-        _ => {
-            for endpoint in service.endpoints() {
-                let own = endpoint.label();
-                if label.is_none_or(|label| label == own) {
-                    add(Some(own), endpoint.address, &endpoint.ports);
-                }
+    /// What `rest`.SERVICE leads to: the Service itself, an endpoint, or a port. Only SRV gets all ports of each.
+    fn targets<'s>(
+        &self,
+        service: &'s Service,
+        rest: &[&'s str],
+        kind: RecordType,
+    ) -> Option<impl Iterator<Item = Target<'s>>> {
+        let (label, port, protocol) = match *rest {
+            [] => (None, "", ""),
+            [label] => (Some(label), "", ""),
+            [port, protocol] => (None, port, protocol),
+            _ => return None,
+        };
+        let [port, protocol] = [port, protocol].map(|each| each.strip_prefix('_').unwrap_or(each));
+        let mut hosts: Vec<(Option<&Endpoint>, IpAddr, &[Port])> = match service {
+            Service::Cluster { addresses, ports, .. } if label.is_none() => {
+                addresses.iter().map(|address| (None, *address, &ports[..])).collect()
             }
-        }
+            _ => {
+                let dashed = label.and_then(dashed_address);
+                let is_named = |each: &&Endpoint| {
+                    label.is_none_or(|label| {
+                        each.hostname == label || (dashed == Some(each.address) && each.label() == label)
+                    })
+                };
+                service
+                    .endpoints()
+                    .iter()
+                    .filter(is_named)
+                    .map(|each| (Some(each), each.address, &*each.ports))
+                    .collect()
+            }
+        };
+        let is_asked = move |each: &&Port| {
+            (port.is_empty() || port == each.name) && (protocol.is_empty() || protocol == each.protocol)
+        };
+        // The endpoints of a slice share their ports, so these are searched once.
+        let mut last: (&[Port], Rc<[Option<u16>]>) = (&[], Rc::default());
+        let mut numbers = move |ports: &'s [Port]| {
+            if ports.is_empty() {
+                return Rc::from_iter((port.is_empty() && protocol.is_empty()).then_some(None));
+            }
+            if !std::ptr::eq(last.0, ports) {
+                let count = if kind == RecordType::SRV { usize::MAX } else { 1 };
+                last = (ports, ports.iter().filter(is_asked).take(count).map(|each| Some(each.number)).collect());
+            }
+            last.1.clone()
+        };
+        let by = (self.spin as usize).checked_rem(hosts.len())?;
+        hosts.rotate_left(by);
+        Some(hosts.into_iter().flat_map(move |(endpoint, address, ports)| {
+            let numbers = numbers(ports);
+            (0..numbers.len()).map(move |index| Target { endpoint, address, port: numbers[index] })
+        }))
     }
-    found
 }
 
 /// The record of an ExternalName. An IP address is no name, so such a Service has none.
@@ -248,5 +282,35 @@ fn reverse_address(labels: &[&str]) -> Option<IpAddr> {
             Some(IpAddr::V6(value.into()))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_large_service_makes_no_more_records_than_fit() {
+        let port = |number| Port { name: format!("p{number}"), protocol: "tcp".to_owned(), number };
+        let ports: Arc<[Port]> = (1..=100).map(port).collect();
+        let endpoint = |n: u32| Endpoint {
+            address: Ipv4Addr::from(n % 100).into(),
+            hostname: format!("h{n}"),
+            ports: ports.clone(),
+        };
+        let mut index = Index::default();
+        index.put("a", "db", Service::Headless { endpoints: (0..2000).map(endpoint).collect() });
+        let zone = Zone { index: &index, domain: "local", spin: 7, records_max: 10 };
+        let name = |text| Name::from_ascii(text).unwrap();
+        let found = [
+            zone.resolve(&name("db.a.svc.local."), RecordType::A),
+            zone.resolve(&name("db.a.svc.local."), RecordType::SRV),
+            zone.resolve(&name("_p100._tcp.db.a.svc.local."), RecordType::SRV),
+            zone.reverse(&name("1.0.0.0.in-addr.arpa."), RecordType::PTR),
+        ];
+        let counts = found.map(Option::unwrap).map(|each| (each.answers.len(), each.additional.len()));
+        assert_eq!(counts, [(10, 0), (10, 1), (10, 10), (10, 0)]);
     }
 }

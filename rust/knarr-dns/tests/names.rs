@@ -164,7 +164,7 @@ fn an_address_keeps_the_names_of_all_its_services() {
     check("6.0.244.10.in-addr.arpa.", RecordType::PTR, &expected);
     let mut index = index();
     index.remove("default", "db");
-    assert_eq!(Vec::from_iter(index.names_of([10, 244, 0, 6].into())), [dns]);
+    assert_eq!(Vec::from_iter(index.names_of([10, 244, 0, 6].into(), 10)), [dns]);
 }
 
 #[test]

@@ -1,27 +1,37 @@
 //! Sockets for cluster DNS: UDP and TCP queries are answered by [`knarr_dns`], and all others are forwarded to upstream
 //! servers.
 
+mod shares;
+
+use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use knarr_dns::{Answer, Index, Transport, Upstreams, answer, joined, relayed, server_failure};
 use parking_lot::RwLock;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How many queries may wait for an upstream server at the same time. Further ones are dropped, and their clients
-/// retry.
-const FORWARDED_MAX: usize = 512;
+use self::shares::{Client, Clients, Pool};
+
+/// How many datagrams may wait for their tenant's turn. Those beyond a client's share are dropped, and it retries.
+const QUEUED_MAX: usize = 4096;
+/// The same for queries that wait for an upstream server.
+const FORWARDED_MAX: usize = 1536;
 /// How many TCP connections may be open at the same time.
-const STREAMS_MAX: usize = 256;
+const STREAMS_MAX: usize = 768;
+/// After an answer that took longer, the socket is read and other tenants go first.
+const SLOW_ANSWER: Duration = Duration::from_micros(200);
+/// For the datagrams that arrive meanwhile. The kernel grants at most `net.core.rmem_max`.
+const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// How long to wait for an upstream server before trying the next one.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a client may keep a connection open without a query (RFC 7766, 6.2.3: on the order of seconds).
+/// How long a client may take to send a query or to read a response (RFC 7766, 6.2.3: on the order of seconds).
 const STREAM_IDLE: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
@@ -33,8 +43,10 @@ struct Shared {
     spin: AtomicU32,
     answered: AtomicU64,
     forwarded: AtomicU64,
-    forwarding: Semaphore,
-    streams: Semaphore,
+    clients: RwLock<Clients>,
+    queued: Pool,
+    forwarding: Pool,
+    streams: Pool,
 }
 
 /// A DNS server that runs until it is dropped.
@@ -53,8 +65,10 @@ impl DnsServer {
             spin: AtomicU32::new(0),
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
-            forwarding: Semaphore::new(FORWARDED_MAX),
-            streams: Semaphore::new(STREAMS_MAX),
+            clients: RwLock::default(),
+            queued: Pool::new(QUEUED_MAX),
+            forwarding: Pool::new(FORWARDED_MAX),
+            streams: Pool::new(STREAMS_MAX),
         };
         DnsServer { shared: Arc::new(shared), stop: watch::channel(false).0 }
     }
@@ -62,6 +76,7 @@ impl DnsServer {
     /// Listen on an address, for UDP and TCP. Must be called within a tokio runtime.
     pub async fn listen(&self, address: SocketAddr) -> io::Result<()> {
         let datagrams = UdpSocket::bind(address).await?;
+        socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
         let streams = TcpListener::bind(datagrams.local_addr()?).await?;
         tokio::spawn(stopped(self.stop.subscribe(), serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
         tokio::spawn(stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
@@ -71,6 +86,11 @@ impl DnsServer {
     /// Set the upstream servers for names outside the zone.
     pub fn set_upstreams(&self, upstreams: Upstreams<SocketAddr>) {
         *self.shared.upstreams.write() = upstreams;
+    }
+
+    /// Set the namespaces of this node's pods, by address.
+    pub fn set_clients(&self, namespaces: HashMap<IpAddr, String>) {
+        self.shared.clients.write().set(namespaces);
     }
 
     /// Change the index atomically: responses see all of the change or none of it.
@@ -103,62 +123,73 @@ async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     loop {
         // if a client has gone, the next receive reports it as an error; others are not affected
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
-        let query = &buffer[..length];
-        match shared.answer(query, Transport::Udp) {
-            Answer::Reply(reply) => drop(socket.send_to(&reply, from).await),
-            Answer::Drop => {}
-            wanting => {
-                let query = query.to_vec();
-                let (shared, socket) = (shared.clone(), socket.clone());
-                tokio::spawn(async move {
-                    if let Some(reply) = shared.complete(wanting, &query, Transport::Udp).await {
-                        drop(socket.send_to(&reply, from).await);
-                    }
-                });
+        let client = shared.clients.read().get(from.ip());
+        let Some(slot) = shared.queued.take(&client) else { continue };
+        let (shared, socket, query) = (shared.clone(), socket.clone(), buffer[..length].to_vec());
+        tokio::spawn(async move {
+            let answer = shared.answer(&client, &query, Transport::Udp).await;
+            drop(slot);
+            if let Some(reply) = shared.complete(&client, answer, &query, Transport::Udp).await {
+                // The send buffer is shared too, and replies must not pile up behind a full one.
+                drop(socket2::SockRef::from(&*socket).send_to(&reply, &from.into()));
             }
-        }
+        });
     }
 }
 
 async fn serve_streams(shared: Arc<Shared>, listener: TcpListener) {
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, from)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(50)).await; // too many open files; some will be closed soon
             continue;
         };
+        let client = shared.clients.read().get(from.ip());
+        let Some(slot) = shared.streams.take(&client) else { continue };
         let shared = shared.clone();
         tokio::spawn(async move {
-            let Ok(_open) = shared.streams.try_acquire() else { return };
-            serve_stream(&shared, stream).await.ok();
+            serve_stream(&shared, &client, stream).await.ok();
+            drop(slot);
         });
     }
 }
 
-async fn serve_stream(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
-    while let Ok(query) = timeout(STREAM_IDLE, read_message(&mut stream)).await {
-        let query = query?;
-        let reply = match shared.answer(&query, Transport::Tcp) {
-            Answer::Reply(reply) => Some(reply),
-            Answer::Drop => None,
-            wanting => shared.complete(wanting, &query, Transport::Tcp).await,
-        };
-        let Some(reply) = reply else { break };
-        write_message(&mut stream, &reply).await?;
+async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -> io::Result<()> {
+    // Otherwise the kernel keeps megabytes for each client that does not read.
+    socket2::SockRef::from(&stream).set_send_buffer_size(MESSAGE_BYTES_MAX)?;
+    loop {
+        let query = timeout(STREAM_IDLE, read_message(&mut stream)).await??;
+        let answer = shared.answer(client, &query, Transport::Tcp).await;
+        let Some(reply) = shared.complete(client, answer, &query, Transport::Tcp).await else { return Ok(()) };
+        timeout(STREAM_IDLE, write_message(&mut stream, &reply)).await??;
     }
-    Ok(())
 }
 
 impl Shared {
-    fn answer(&self, query: &[u8], transport: Transport) -> Answer {
-        let spin = self.spin.fetch_add(1, Ordering::Relaxed);
+    /// A tenant has one query answered at a time, so its expensive ones delay mostly itself.
+    async fn answer(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
+        let _turn = client.tenant.turn.lock().await;
+        let (spin, began) = (self.spin.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
-        answer(&self.index.read(), &self.zone, query, transport, spin)
+        let answer = answer(&self.index.read(), &self.zone, query, transport, spin);
+        if began.elapsed() > SLOW_ANSWER {
+            tokio::task::yield_now().await;
+        }
+        answer
+    }
+
+    /// The response, for which the upstream servers may have to be asked.
+    async fn complete(&self, client: &Client, answer: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+        match answer {
+            Answer::Reply(reply) => Some(reply),
+            Answer::Drop => None,
+            wanting => Box::pin(self.forward(client, wanting, query, transport)).await,
+        }
     }
 
     /// The response of the first upstream server that answers.
-    async fn complete(&self, wanting: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn forward(&self, client: &Client, wanting: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
-        let _slot = self.forwarding.try_acquire().ok()?;
+        let _slot = self.forwarding.take(client)?;
         match wanting {
             Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
                 Some(more) => Some(joined(&reply, &more, bytes_max)),
@@ -194,6 +225,7 @@ async fn ask(upstream: SocketAddr, query: &[u8], transport: Transport) -> io::Re
     let socket = UdpSocket::bind(any).await?; // use a new port for each query, so that responses are hard to forge
     socket.connect(upstream).await?;
     socket.send(query).await?;
+    socket.ready(Interest::READABLE | Interest::ERROR).await?; // a query that only waits needs no buffer
     let mut buffer = Vec::with_capacity(MESSAGE_BYTES_MAX);
     loop {
         buffer.clear();

@@ -47,6 +47,13 @@ impl Dns {
         Ok(())
     }
 
+    /// set_clients({address: namespace}): all pods of this node.
+    fn set_clients(&self, namespaces: BTreeMap<String, String>) -> PyResult<()> {
+        let pods = namespaces.into_iter().map(|(address, namespace)| Ok((parsed(&address)?, namespace)));
+        self.0.set_clients(pods.collect::<PyResult<_>>()?);
+        Ok(())
+    }
+
     /// A Service with its own addresses. ports: [(name, protocol, number)], protocol in lower case.
     #[pyo3(signature = (namespace, name, addresses, ports, endpoints = None))]
     fn put_cluster(

@@ -1,0 +1,66 @@
+"""Goal: the pods of one namespace cannot stop the name resolution of another. Method: servers and clients on loopback;
+the upstream server of one domain never responds."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import ExitStack, suppress
+
+import pytest
+from clusters import free_port
+from knarr import _core
+
+HOST, QUIET = "127.0.0.1", "127.0.0.2"
+NOISY = [f"127.0.1.{number}" for number in range(1, 41)]
+FOUND = socket.inet_aton("192.0.2.1")
+
+
+def query(zone: str) -> bytes:
+    name = b"".join(bytes([len(label)]) + label.encode() for label in f"a.d.svc.{zone}.".split("."))
+    return bytes.fromhex("000701000001000000000000") + name + b"\0\1\0\1"
+
+
+@pytest.fixture
+def connect():
+    servers, ports = {zone: _core.Dns(zone) for zone in ("local", "example")}, {}
+    for zone, server in servers.items():
+        ports[zone] = free_port(HOST)
+        server.put_cluster("d", "a", [socket.inet_ntoa(FOUND)], [])
+        server.listen(HOST, ports[zone])
+    with ExitStack() as sockets:
+
+        def from_address(address: str, kind: socket.SocketKind) -> socket.socket:
+            client = sockets.enter_context(socket.socket(type=kind))
+            client.settimeout(120)
+            client.bind((address, 0))
+            client.connect((HOST, ports["local"]))
+            return client
+
+        silent = sockets.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+        silent.bind((HOST, 0))
+        servers["local"].set_upstreams([(HOST, ports["example"])], {"silent": [silent.getsockname()]})
+        servers["local"].set_clients(dict.fromkeys(NOISY, "noisy") | {QUIET: "shop"})
+        yield from_address
+
+
+def test_unanswered_queries_of_one_namespace_leave_room_for_another(connect):
+    for address in NOISY:
+        client = connect(address, socket.SOCK_DGRAM)
+        for zone in ["silent"] * 40 + ["local"]:
+            client.send(query(zone))
+        assert client.recv(512).endswith(FOUND)
+    client = connect(QUIET, socket.SOCK_DGRAM)
+    client.send(query("example"))
+    assert client.recv(512).endswith(FOUND)
+
+
+def test_idle_connections_of_one_namespace_leave_room_for_another(connect):
+    def is_served(address: str) -> bool:
+        client, message = connect(address, socket.SOCK_STREAM), query("local")
+        with suppress(ConnectionError):
+            client.sendall(len(message).to_bytes(2) + message)
+            return client.recv(512).endswith(FOUND)
+        return False
+
+    assert not all(is_served(address) for address in NOISY * 15)
+    assert is_served(QUIET)
