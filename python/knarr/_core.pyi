@@ -628,6 +628,10 @@ class Dns:
     ) -> None:
         """The upstream servers for other names, in this order. A name in a stub domain goes to that domain's."""
 
+    def set_clients(self, namespaces: dict[str, str]) -> None:
+        """The namespaces of all pods of this node, by address. Each namespace has a share of the server, and all other
+        addresses have one together."""
+
     def put_cluster(
         self,
         namespace: str,
@@ -1188,6 +1192,13 @@ class LogFilter:
 
     def __new__(cls, query: Any) -> LogFilter: ...
 
+@final
+class LogLabels:
+    """As many of a pod's labels as are stored. Its containers share them."""
+
+    def __new__(cls, labels: dict[str, str]) -> LogLabels: ...
+    def __eq__(self, other: object, /) -> bool: ...
+
 @type_check_only
 class LogStats(TypedDict):
     bytes: int
@@ -1225,6 +1236,9 @@ class LogExport:
     def read(self) -> tuple[int, int, bool]:
         """The next batch: its lines, those that the store has lost before them, and whether more are waiting."""
 
+    def namespace_lines(self) -> list[int]:
+        """How many lines each namespace has in the batch, where they follow each other."""
+
     def encode(self, start: int, stop: int, id: str) -> bytes: ...
     def acknowledge(self) -> bool:
         """Returns whether the positions have changed."""
@@ -1245,3 +1259,11 @@ class VictoriaLogsQuery:
     def fields(self) -> str: ...
     def decode(self, response: bytes) -> list[tuple[int, int, int, bytes]]:
         """Time, source, number and record of each row. Raises ValueError."""
+
+    def decode_in_steps(self, response: bytes) -> VictoriaLogsRows: ...
+
+@final
+class VictoriaLogsRows:
+    def __iter__(self) -> VictoriaLogsRows: ...
+    def __next__(self) -> list[tuple[int, int, int, bytes]]:
+        """Time, source, number and record of the next rows, after a short piece of work. Raises ValueError."""

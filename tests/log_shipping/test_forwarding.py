@@ -176,6 +176,19 @@ async def test_only_the_lines_that_a_receiver_rejects_are_dropped_and_counted(no
         await until(lambda: node.count() == 401 and not node.failures())
 
 
+async def test_the_rejected_lines_of_one_namespace_cost_another_none(node, monkeypatch):
+    monkeypatch.setattr(shipping, "_SPLITS_MAX", 2)
+    for line in numbered(0, 5):
+        node.write(source("noisy", "flood"), ["poison"] * 4)
+        node.write(WEB, [line])
+    async with (
+        otlp_receiver(lambda _, body: web.Response(status=400 if b"poison" in body else 200)) as endpoint,
+        node.shipping(forward(endpoint)),
+    ):
+        await until(lambda: node.count() + node.count("rejected") == 25)
+        assert node.count() == 5
+
+
 @pytest.mark.parametrize("status", [302, 404, 429, 500, 503])
 async def test_other_errors_are_retried_and_a_partial_success_is_counted(node, tmp_path, status):
     requests = []

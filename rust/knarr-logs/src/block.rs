@@ -47,10 +47,6 @@ impl Batch {
         self.flags.extend_from_slice(&other.flags);
     }
 
-    pub fn without_texts(&self) -> Batch {
-        Batch { texts: Vec::new(), times: self.times.clone(), flags: self.flags.clone() }
-    }
-
     pub fn clear(&mut self) {
         self.texts.clear();
         self.times.clear();

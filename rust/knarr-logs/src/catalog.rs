@@ -1,13 +1,17 @@
 //! The list of all segments, and the choice of those to remove.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap};
+use std::collections::{BTreeMap, HashMap};
+use std::hash::Hash;
 
+use crate::line::Source;
 use crate::losses::Losses;
 use crate::segment::{Segment, SegmentId};
 
 /// Each is a file and an entry in memory. A node that starts a pod every 20 s for a week stays below it.
 pub(crate) const SEGMENTS_MAX: usize = 32_768;
+/// A full store frees this part of its limit more than it must, so that it need not choose again after each write.
+const SLACK_PARTS: u64 = 256;
 
 #[derive(Default)]
 pub(crate) struct Catalog {
@@ -35,36 +39,48 @@ impl Catalog {
         self.disk_bytes -= self.segments.remove(&id).map_or(0, |old| old.disk_bytes());
     }
 
-    /// The segments to remove so that the rest has at most `max_bytes`: always the oldest of the pod that has most.
-    /// If there are too many segments, the oldest of all go.
-    pub fn excess(&self, max_bytes: u64) -> Vec<Segment> {
-        let too_many = self.segments.len().saturating_sub(SEGMENTS_MAX);
+    /// The segments to remove so that the rest has at most `max_bytes`, and are at most `max_segments`. The namespace
+    /// that has most loses first. Of its bytes, it loses the oldest of its largest pod; of its segments, the oldest.
+    pub fn excess(&self, max_bytes: u64, max_segments: usize) -> Vec<Segment> {
+        let beyond = |used: u64, limit: u64| if used > limit { used - limit + limit / SLACK_PARTS } else { 0 };
+        let too_many = beyond(self.segments.len() as u64, max_segments as u64) as usize;
         if too_many == 0 && self.disk_bytes <= max_bytes {
             return Vec::new();
         }
-        let mut newest_first: Vec<&Segment> = self.segments().filter(|segment| segment.lines() > 0).collect();
-        newest_first.sort_by_key(|segment| Reverse((segment.span.max, segment.id)));
-        let mut removed = newest_first.split_off(newest_first.len().saturating_sub(too_many));
-        let mut left = self.disk_bytes - removed.iter().map(|segment| segment.disk_bytes()).sum::<u64>();
-
-        let mut by_pod: HashMap<(&str, &str), (u64, Vec<&Segment>)> = HashMap::new();
-        for segment in newest_first {
-            let (bytes, segments) = by_pod.entry((&segment.source.uid, &segment.source.component)).or_default();
-            *bytes += segment.disk_bytes();
-            segments.push(segment);
+        let mut rest: Vec<&Segment> = self.segments().filter(|segment| segment.lines() > 0).collect();
+        let age = |segment: &&Segment| (segment.span.max, segment.id);
+        rest.sort_by_key(age);
+        let mut removed = Vec::new();
+        if too_many > 0 {
+            rest = largest_group_first(rest, |source| &source.namespace, |_| 1);
+            removed.extend(rest.drain(..too_many.min(rest.len())).cloned());
+            rest.sort_by_key(age);
         }
-        let mut pods: Vec<(u64, Vec<&Segment>)> = by_pod.into_values().collect();
-        let rank = |index: usize, pod: &(u64, Vec<&Segment>)| Some((pod.0, Reverse(pod.1.last()?.span.max), index));
-        let mut largest: BinaryHeap<_> = pods.iter().enumerate().filter_map(|(index, pod)| rank(index, pod)).collect();
-        while left > max_bytes
-            && let Some((_, _, index)) = largest.pop()
-            && let Some(oldest) = pods[index].1.pop()
-        {
-            left -= oldest.disk_bytes();
-            pods[index].0 -= oldest.disk_bytes();
-            removed.push(oldest);
-            largest.extend(rank(index, &pods[index]));
+        let mut bytes = beyond(self.disk_bytes - removed.iter().map(Segment::disk_bytes).sum::<u64>(), max_bytes);
+        let by_pod = largest_group_first(rest, |source| (&source.uid, &source.component), Segment::disk_bytes);
+        for segment in largest_group_first(by_pod, |source| &source.namespace, Segment::disk_bytes) {
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(segment.disk_bytes());
+            removed.push(segment.clone());
         }
-        removed.into_iter().cloned().collect()
+        removed
     }
+}
+
+/// The order in which the segments go if the group that has most left always loses its first one.
+fn largest_group_first<'a, Key: Eq + Hash>(
+    segments: Vec<&'a Segment>,
+    group: impl Fn(&'a Source) -> Key,
+    size: impl Fn(&Segment) -> u64,
+) -> Vec<&'a Segment> {
+    let (mut totals, mut ranked) = (HashMap::<Key, u64>::new(), Vec::new());
+    for (index, segment) in segments.iter().copied().enumerate().rev() {
+        let left = totals.entry(group(&segment.source)).or_default();
+        *left += size(segment);
+        ranked.push((Reverse(*left), index));
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().map(|(_, index)| segments[index]).collect()
 }

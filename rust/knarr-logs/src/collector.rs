@@ -1,6 +1,6 @@
 //! Moves lines from the files of runtimes into segments, and removes old segments. Only this writes to the store.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::block::{Batch, Encoder};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SEGMENTS_MAX};
 use crate::files::{generations, if_found};
+use crate::labels::Interner;
 use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
 use crate::record::Format;
@@ -72,25 +73,25 @@ impl Collector {
         let output = Output { directory, node, catalog, encoder, max_bytes, max_age, last_log };
         let mut collector =
             Collector { followed: BTreeMap::new(), output, buffer: Vec::new(), batch: Batch::default() };
+        let mut labels = Interner::default();
         for log in ids.chunk_by(|one, other| one.log == other.log) {
-            collector.load(log)?;
+            collector.load(log, &mut labels)?;
         }
         Ok(collector)
     }
 
-    fn load(&mut self, ids: &[SegmentId]) -> io::Result<()> {
+    fn load(&mut self, ids: &[SegmentId], labels: &mut Interner) -> io::Result<()> {
         let Output { directory, node, catalog, .. } = &self.output;
         let mut catalog = catalog.lock();
         let (mut last, mut damaged): (Option<(Box<Preamble>, Segment, bool)>, _) = (None, false);
         for &id in ids {
-            let loaded = Segment::load(directory, id);
+            let loaded = Segment::load(directory, id, node);
             let is_bad_sector = loaded.as_ref().is_err_and(|error| error.raw_os_error() == Some(EIO));
             match if is_bad_sector { Loaded::Damaged } else { loaded? } {
-                Loaded::Intact { mut segment, mut preamble, cut } => {
-                    let source = Source { node: node.clone(), ..Source::clone(&segment.source) };
-                    let same = last.as_ref().map(|last| &last.0.source).filter(|known| ***known == source);
-                    segment.source = same.cloned().unwrap_or_else(|| Arc::new(source));
-                    preamble.source = segment.source.clone();
+                Loaded::Intact { mut segment, preamble, cut } => {
+                    if let Some((_, before, _)) = last.as_ref().filter(|last| last.1.source == segment.source) {
+                        segment.source = before.source.clone();
+                    }
                     catalog.put(&segment);
                     damaged |= last.replace((preamble, segment, cut)).is_some_and(|(_, _, cut)| cut);
                 }
@@ -106,10 +107,12 @@ impl Collector {
             }
         }
         let source = last.as_ref().map(|(preamble, ..)| preamble.source.clone());
-        if let Some((preamble, segment, cut)) = last {
+        if let Some((mut preamble, segment, cut)) = last {
             if generations(&preamble.path).is_ok_and(|files| files.is_empty()) && !preamble.path.exists() {
                 damaged |= cut;
             } else {
+                let source = Source::clone(&preamble.source).truncated();
+                preamble.source = Arc::new(Source { labels: labels.intern(source.labels), ..source });
                 // If a crash has cut the last block, its lines are read again.
                 let (path, source, format) = (preamble.path.clone(), preamble.source.clone(), preamble.format);
                 let (tail, writer) = (Tail::new(&path, format, preamble.cursor), Writer::new(*preamble, segment));
@@ -125,7 +128,7 @@ impl Collector {
 
     /// An error means that the log is followed, but would not be found again after a crash.
     pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: Phase) -> io::Result<()> {
-        let source = Arc::new(Source { node: self.output.node.clone(), ..source });
+        let source = Arc::new(Source { node: self.output.node.clone(), ..source.truncated() });
         let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {
             let tail = Tail::new(path, format, Cursor::default());
             Followed { tail, phase, source: source.clone(), format, writer: None }
@@ -134,10 +137,23 @@ impl Collector {
         self.output.writer(path, followed).map(drop)
     }
 
-    /// The paths of the logs that `which` selects.
-    pub fn paths(&self, which: impl Fn(&Path, &Source, Phase) -> bool) -> Vec<PathBuf> {
-        let selected = self.followed.iter().filter(|(path, log)| which(path, &log.source, log.phase));
-        selected.map(|(path, _)| path.clone()).collect()
+    /// The logs that `which` selects.
+    pub fn logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+        let selected = self.followed.iter().filter(|(_, log)| which(&log.source, log.phase));
+        selected.map(|(path, log)| (path.clone(), log.source.clone())).collect()
+    }
+
+    /// The logs at or below `prefix`.
+    pub fn paths(&self, prefix: &Path) -> Vec<PathBuf> {
+        let paths = self.followed.range(prefix.to_owned()..).map(|(path, _)| path);
+        paths.take_while(|path| path.starts_with(prefix)).cloned().collect()
+    }
+
+    /// Ends a log's turn.
+    pub fn spill(&mut self, path: &Path) {
+        if let Some(log) = self.followed.get_mut(path) {
+            log.tail.spill(&self.output.directory);
+        }
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
@@ -184,7 +200,9 @@ impl Collector {
 
     /// Stops following the logs below `prefix` whose files are gone.
     pub fn forget(&mut self, prefix: &Path) {
-        self.followed.retain(|path, _| !path.starts_with(prefix) || path.exists());
+        for path in self.paths(prefix).iter().filter(|path| !path.exists()) {
+            self.followed.remove(path);
+        }
     }
 
     pub fn set_max_bytes(&mut self, max_bytes: u64) {
@@ -192,8 +210,8 @@ impl Collector {
     }
 
     pub fn remove_excess(&mut self) -> io::Result<()> {
-        let excess = self.output.catalog.lock().excess(self.output.max_bytes);
-        self.remove(&excess, Reason::Retention)
+        let excess = self.output.catalog.lock().excess(self.output.max_bytes, SEGMENTS_MAX);
+        if excess.is_empty() { Ok(()) } else { self.remove(&excess, Reason::Retention) }
     }
 
     /// Also removes the segments without lines that no log needs.
@@ -214,11 +232,12 @@ impl Collector {
     fn remove(&mut self, segments: &[Segment], reason: Reason) -> io::Result<()> {
         let Output { directory, catalog, .. } = &self.output;
         let mut result = Ok(());
+        let writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
+        let mut writers: HashMap<_, _> = writers.map(|writer| (writer.segment.id.log, writer)).collect();
         for segment in segments {
             // The last segment has the cursor, without which the files would be collected again.
-            let mut writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
-            if let Some(writer) = writers.find(|writer| writer.segment.id == segment.id) {
-                if let Err(error) = writer.roll(directory) {
+            if let Some(writer) = writers.get_mut(&segment.id.log).filter(|writer| writer.segment.id == segment.id) {
+                if let Err(error) = writer.roll(directory, writer.preamble.source.clone()) {
                     result = Err(error);
                     continue;
                 }
@@ -274,12 +293,14 @@ impl Output {
         let max_bytes = (self.max_bytes / SEGMENTS_PER_STORE).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         let is_old = cursor.time.saturating_sub(segment.span.min) > self.max_age / SEGMENTS_PER_AGE;
         let is_gone = !segment.id.path(&self.directory).exists();
-        if (segment.lines() > 0 && (segment.bytes >= max_bytes || is_old)) || segment.source != source || is_gone {
+        if (segment.lines() > 0 && (segment.bytes >= max_bytes || is_old))
+            || writer.preamble.source != source
+            || is_gone
+        {
             if !is_gone {
                 self.seal(writer)?;
             }
-            writer.preamble.source = source;
-            writer.roll(&self.directory)?;
+            writer.roll(&self.directory, source)?;
         }
         let result = writer.append(&self.directory, &mut self.encoder, batch, cursor);
         self.catalog.lock().put(&writer.segment);

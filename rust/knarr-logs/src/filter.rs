@@ -1,16 +1,16 @@
 //! Which lines a search selects.
 
 use std::ops::Range;
+use std::time::Instant;
 
-use knarr_value::selector::Labels;
-use knarr_value::{LabelSelector, Value, json, pattern};
+use knarr_value::{LabelSelector, Value, json};
 use memchr::{memchr, memchr_iter, memmem, memrchr};
-use regex::bytes::{Regex, RegexBuilder};
 
+use crate::grep::{Grep, LineMatch};
 use crate::line::{Source, Span};
 
-/// Of a compiled pattern. It bounds the cost of a byte of text.
-const REGEX_BYTES_MAX: usize = 2 << 20;
+/// After at most this much text, a scan looks at the clock.
+const STEP_BYTES_MAX: usize = 64 << 10;
 const CONDITIONS_MAX: usize = 32;
 
 /// A search as the user wrote it. An empty field selects everything.
@@ -46,13 +46,6 @@ pub struct Filter {
 }
 
 #[derive(Clone, Debug)]
-struct Grep {
-    regex: Regex,
-    /// It means the same in a text of many lines.
-    fits_blocks: bool,
-}
-
-#[derive(Clone, Debug)]
 struct Condition {
     key: String,
     value: String,
@@ -64,10 +57,18 @@ struct Condition {
 /// The index of a line in its block, and the place of its text.
 pub(crate) type Hit = (usize, Range<usize>);
 
-impl Labels for Source {
-    fn label(&self, key: &str) -> Option<&str> {
-        self.labels.get(key).map(String::as_str)
-    }
+/// How far [`Filter::scan`] has come in a block.
+#[derive(Default)]
+pub(crate) struct Scan {
+    pub hits: Vec<Hit>,
+    /// The index and the offset of the next line.
+    index: usize,
+    start: usize,
+    /// Its end, once it is known.
+    end: Option<usize>,
+    line: LineMatch,
+    /// The pattern has matched across lines. It could then read the same text again for each line.
+    has_crossed_lines: bool,
 }
 
 impl Filter {
@@ -83,49 +84,74 @@ impl Filter {
         Ok(Filter { grep, conditions, since: query.since, until: query.until, sources: Some((query, selector)) })
     }
 
+    /// A source that lacks its details is selected if it may be with them. A large selector makes this slow, so call
+    /// it without a lock.
     pub(crate) fn selects(&self, source: &Source) -> bool {
-        let Some((query, selector)) = &self.sources else { return true };
+        let has_details = |(query, selector): &(Query, LabelSelector)| {
+            (query.workload.is_empty() || source.owners.contains(&query.workload)) && selector.matches(&source.labels)
+        };
+        self.selects_name(source) && (source.lacks_details || self.sources.as_ref().is_none_or(has_details))
+    }
+
+    /// The part of `selects` that is cheap, and the same for all segments of a log.
+    pub(crate) fn selects_name(&self, source: &Source) -> bool {
+        let Some((query, _)) = &self.sources else { return true };
         let is = |desired: &str, actual: &str| desired.is_empty() || desired == actual;
         query.system != source.component.is_empty()
             && is(&query.component, &source.component)
             && is(&query.namespace, &source.namespace)
             && is(&query.pod, &source.pod)
             && is(&query.container, &source.container)
-            && (query.workload.is_empty() || source.owners.contains(&query.workload))
-            && selector.matches(source)
-    }
-
-    pub(crate) fn reads_texts(&self) -> bool {
-        self.grep.is_some() || !self.conditions.is_empty()
     }
 
     pub(crate) fn overlaps(&self, span: Span) -> bool {
         self.since.is_none_or(|since| span.max >= since) && self.until.is_none_or(|until| span.min < until)
     }
 
-    /// The lines whose text is selected. Each line of `texts` ends with a newline.
-    pub(crate) fn find(&self, texts: &[u8]) -> Vec<Hit> {
-        let (mut hits, mut index, mut start) = (Vec::new(), 0, 0);
-        let mut can_skip = self.grep.as_ref().filter(|grep| grep.fits_blocks);
-        while start < texts.len() {
-            let mut is_match = self.grep.is_none();
-            if let Some(grep) = can_skip {
-                let Some(found) = grep.regex.find_at(&texts[..texts.len() - 1], start) else { break };
-                let skipped = &texts[start..found.start()];
-                index += memchr_iter(b'\n', skipped).count();
-                start += memrchr(b'\n', skipped).map_or(0, |at| at + 1);
-                is_match = memchr(b'\n', found.as_bytes()).is_none();
-                // A pattern that matches across lines could read the rest of the block again for each line.
-                can_skip = can_skip.filter(|_| is_match);
+    /// Finds the lines whose text is selected. Each line of `texts` ends with a newline. Returns whether it is done;
+    /// it stops after the first step that ends beyond the deadline.
+    pub(crate) fn scan(&self, texts: &[u8], scan: &mut Scan, deadline: Instant) -> bool {
+        let step_bytes = self.grep.as_ref().map_or(usize::MAX, |grep| grep.step_bytes).min(STEP_BYTES_MAX);
+        let mut bytes = 0;
+        while scan.start < texts.len() {
+            if bytes >= step_bytes {
+                if Instant::now() >= deadline {
+                    return false;
+                }
+                bytes = 0;
             }
-            let end = memchr(b'\n', &texts[start..]).map_or(texts.len(), |at| start + at);
-            let text = &texts[start..end];
-            if (is_match || self.grep.as_ref().is_some_and(|grep| grep.regex.is_match(text))) && self.has_fields(text) {
-                hits.push((index, start..end));
-            }
-            (index, start) = (index + 1, end + 1);
+            bytes += self.advance(texts, scan, step_bytes);
         }
-        hits
+        true
+    }
+
+    /// Skips lines without a match, and examines the next one. Returns how many bytes that may have read.
+    fn advance(&self, texts: &[u8], scan: &mut Scan, step_bytes: usize) -> usize {
+        let (mut is_match, mut bytes) = (false, 0);
+        let window = &texts[scan.start..texts.len().min(scan.start + step_bytes)];
+        if let Some(grep) = self.grep.as_ref().filter(|grep| grep.fits_blocks && !scan.has_crossed_lines)
+            && let Some(last) = memrchr(b'\n', window)
+        {
+            let found = grep.find(&window[..last]);
+            bytes = last + 1;
+            let skipped = &window[..found.as_ref().map_or(bytes, |found| found.start)];
+            scan.index += memchr_iter(b'\n', skipped).count();
+            scan.start += memrchr(b'\n', skipped).map_or(0, |at| at + 1);
+            let Some(found) = found else { return bytes };
+            is_match = memchr(b'\n', &window[found]).is_none();
+            scan.has_crossed_lines = !is_match;
+        }
+        let start = scan.start;
+        let end = *scan.end.get_or_insert_with(|| memchr(b'\n', &texts[start..]).map_or(texts.len(), |at| start + at));
+        let text = &texts[start..end];
+        let grep = self.grep.as_ref().filter(|_| !is_match);
+        if let Some(is_match) = grep.map_or(Some(true), |grep| grep.step(text, &mut scan.line)) {
+            if is_match && self.has_fields(text) {
+                scan.hits.push((scan.index, start..end));
+            }
+            (scan.index, scan.start, scan.end) = (scan.index + 1, end + 1, None);
+        }
+        bytes + text.len() + 1
     }
 
     /// Texts that every selected line contains, unless it has a backslash.
@@ -144,20 +170,6 @@ impl Filter {
         let is_object = text.trim_ascii_start().starts_with(b"{");
         let fields = is_object.then(|| json::from_slice(text).ok()).flatten().unwrap_or_default();
         self.conditions.iter().all(|condition| condition.is_value(field(&fields, &condition.key)) == condition.equal)
-    }
-}
-
-impl Grep {
-    fn new(text: &str) -> Result<Grep, String> {
-        if let Some(error) = pattern::error(text) {
-            let error = error.trim_start_matches("error parsing regexp: ").replace('\n', "\\n");
-            return Err(format!("invalid pattern: {error}"));
-        }
-        let regex = RegexBuilder::new(&pattern::translate(text)).multi_line(true).size_limit(REGEX_BYTES_MAX).build();
-        let regex = regex.map_err(|_| "invalid pattern: it is too large".to_owned())?;
-        let clears_flags =
-            text.split("(?").skip(1).any(|rest| rest.trim_start_matches(char::is_alphabetic).starts_with('-'));
-        Ok(Grep { regex, fits_blocks: !text.contains("\\A") && !text.contains("\\z") && !clears_flags })
     }
 }
 

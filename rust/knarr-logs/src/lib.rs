@@ -10,18 +10,22 @@
 //! position in the runtime's file up to which it has the lines. So one append stores both, and after a crash the
 //! collector continues without a gap or a duplicate. Start reading at [`Store`].
 
+mod backlog;
 mod block;
 mod catalog;
 mod collector;
 pub mod export;
 mod files;
 mod filter;
+mod grep;
+mod labels;
 mod line;
 mod losses;
 mod reader;
 mod record;
 mod search;
 mod segment;
+mod spool;
 mod store;
 mod tail;
 #[cfg(test)]
@@ -29,6 +33,7 @@ mod tests;
 mod writer;
 
 pub use filter::{Filter, Query};
+pub use labels::Labels;
 pub use line::{LINE_BYTES_MAX, Line, Source, Stream};
 pub use losses::{Notice, Reason};
 pub use reader::{Positions, Progress, Reader, Sink};

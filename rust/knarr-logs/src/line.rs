@@ -1,13 +1,19 @@
 //! A line of a log, and where it comes from.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use crate::labels::Labels;
+
 /// A longer line is cut here. This bounds the memory for joining partial lines, and the size of a block.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
+/// Of an image or an owner. The API accepts longer ones, but no image or object has such a name.
+const NAME_BYTES_MAX: usize = 1024;
+/// A summary keeps image, owners and labels if they have at most this much together.
+const DETAILS_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stream {
@@ -50,15 +56,37 @@ pub struct Source {
     pub image: String,
     /// `Kind/name` of the pod's controller, then of that one's controller.
     pub owners: Vec<String>,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     /// The process of knarr; empty for a container.
     pub component: String,
+    /// Image, owners and labels are only in the segment's file. The source of a line always has them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_details: bool,
 }
 
 impl Source {
     /// The topmost owner, or "".
     pub fn workload(&self) -> &str {
         self.owners.last().map_or("", String::as_str)
+    }
+
+    /// What is stored with a line.
+    pub(crate) fn truncated(mut self) -> Source {
+        for name in self.owners.iter_mut().chain([&mut self.image]) {
+            name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
+            name.shrink_to_fit();
+        }
+        Source { labels: self.labels.truncated(), ..self }
+    }
+
+    /// What stays in memory for each segment and loss.
+    pub(crate) fn summary(self: &Arc<Source>) -> Arc<Source> {
+        let names: usize = self.owners.iter().chain([&self.image]).map(String::len).sum();
+        if names + self.labels.memory_bytes() <= DETAILS_BYTES_MAX {
+            return self.clone();
+        }
+        let (image, owners, labels) = Default::default();
+        Arc::new(Source { image, owners, labels, lacks_details: true, ..Source::clone(self) })
     }
 
     /// Its name in messages.

@@ -1,18 +1,18 @@
 //! The record of lines that the store does not have, in `losses.json`. Searches report those that concern them.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, BufReader, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::files::replace;
 use crate::line::{Source, Span};
 
 const FILE: &str = "losses.json";
-/// Beyond this, the oldest loss remains only in the totals.
+/// Beyond this, the oldest loss of the namespace that has most remains only in the totals.
 const LOSSES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -62,10 +62,22 @@ impl Notice {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Loss {
+    #[serde(deserialize_with = "summary")]
     pub source: Option<Arc<Source>>,
     pub reason: Reason,
     pub lines: u64,
     pub span: Span,
+}
+
+impl Loss {
+    fn namespace(&self) -> &str {
+        self.source.as_ref().map_or("", |source| &source.namespace)
+    }
+}
+
+/// Earlier releases saved whole sources.
+fn summary<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<Source>>, D::Error> {
+    Ok(Option::<Arc<Source>>::deserialize(deserializer)?.as_ref().map(Source::summary))
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -80,8 +92,8 @@ pub(crate) struct Losses {
 impl Losses {
     /// A file that cannot be read is no reason to stop collecting.
     pub fn load(directory: &Path) -> Losses {
-        let bytes = fs::read(directory.join(FILE)).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+        let file = File::open(directory.join(FILE)).ok();
+        file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
     }
 
     pub fn save(&self, directory: &Path) -> io::Result<()> {
@@ -98,12 +110,21 @@ impl Losses {
 
     pub fn add(&mut self, source: Option<&Arc<Source>>, reason: Reason, lines: u64, span: Span) {
         self.count(reason, lines.max(1));
-        let mut loss = Loss { source: source.cloned(), reason, lines, span };
+        let mut loss = Loss { source: source.map(Source::summary), reason, lines, span };
         if let Some(at) = self.recent.iter().position(|known| known.reason == reason && known.source == loss.source) {
             let known = self.recent.remove(at);
             (loss.lines, loss.span) = (known.lines + lines, known.span.union(span));
         }
         self.recent.push(loss);
-        self.recent.drain(..self.recent.len().saturating_sub(LOSSES_MAX));
+        if self.recent.len() > LOSSES_MAX {
+            let mut counts = BTreeMap::<&str, usize>::new();
+            // Of equal counts the last one wins, which is the older loss.
+            let oldest = self.recent.iter().enumerate().rev().max_by_key(|(_, loss)| {
+                let count = counts.entry(loss.namespace()).or_default();
+                *count += 1;
+                *count
+            });
+            self.recent.remove(oldest.map_or(0, |(index, _)| index));
+        }
     }
 }

@@ -6,22 +6,22 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
 use crate::block::{Batch, Decoder, Header};
-use crate::filter::{Filter, Hit};
+use crate::filter::{Filter, Hit, Scan};
 use crate::line::{Line, Source, Span};
 use crate::losses::{Notice, Reason};
 use crate::segment::{Blocks, Segment};
 use crate::store::Store;
 
-/// After this long, a call of `read` begins no other block, so that searches take turns. Without a
-/// pattern or condition, the sink is full before.
-const READ_TIME_MAX: Duration = Duration::from_millis(30);
+/// After this long, a search begins no other step, so that searches take turns.
+pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
+/// The same for a receiver's batch, which is usually full long before.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The logs of a round share this much for their next lines. A block with more than its share is scanned again.
 const HELD_BYTES_MAX: usize = 8 << 20;
 const SHARE_BYTES_MIN: usize = 8 << 10;
@@ -73,13 +73,21 @@ struct Part {
     next_line: u64,
     end_line: u64,
     /// Of the first segment.
-    blocks: Option<Blocks>,
+    open: Option<Box<Open>>,
     offset: u64,
+}
+
+/// A segment that is being read.
+struct Open {
+    blocks: Blocks,
+    /// With its details.
+    source: Arc<Source>,
     next_block: Option<(u64, Header)>,
-    /// The block from which `hits` are, and the number of its first line.
+    /// If that block has been scanned before, the time of its first line that did not fit.
+    next_time: Option<i64>,
+    /// The next lines, and the number and place of each.
     batch: Batch,
-    first_line: u64,
-    hits: VecDeque<Hit>,
+    held: VecDeque<(u64, Hit)>,
 }
 
 /// Finds the selected lines of blocks.
@@ -89,21 +97,48 @@ pub(crate) struct Scanner {
     payload: Vec<u8>,
     /// The last block.
     pub batch: Batch,
+    paused: Option<Scan>,
+}
+
+pub(crate) enum Scanned {
+    Hits(Vec<Hit>),
+    /// The deadline has passed. The next call must be for the same block.
+    Paused,
+    Damaged,
 }
 
 impl Scanner {
-    /// None if the block is damaged.
-    pub fn scan(&mut self, blocks: &Blocks, (offset, header): &(u64, Header), filter: &Filter) -> Option<Vec<Hit>> {
-        let batch = &mut self.batch;
-        blocks.read_payload(*offset, header, &mut self.payload).ok()?;
-        self.decoder.texts(header, &self.payload, batch)?;
-        let mut hits = filter.find(&batch.texts);
-        if !hits.is_empty() {
-            self.decoder.times(header, &self.payload, batch)?;
-            hits.retain(|(index, _)| filter.overlaps(Span::at(batch.times[*index])));
+    pub fn scan(&mut self, blocks: &Blocks, block: &(u64, Header), filter: &Filter, deadline: Instant) -> Scanned {
+        let (batch, (offset, header)) = (&mut self.batch, block);
+        let begin = || {
+            blocks.read_payload(*offset, header, &mut self.payload).ok()?;
+            self.decoder.texts(header, &self.payload, batch).map(|()| Scan::default())
+        };
+        let Some(mut scan) = self.paused.take().or_else(begin) else { return Scanned::Damaged };
+        if !filter.scan(&batch.texts, &mut scan, deadline) {
+            self.paused = Some(scan);
+            return Scanned::Paused;
         }
-        Some(hits)
+        if !scan.hits.is_empty() && self.decoder.times(header, &self.payload, batch).is_none() {
+            return Scanned::Damaged;
+        }
+        scan.hits.retain(|(index, _)| filter.overlaps(Span::at(batch.times[*index])));
+        Scanned::Hits(scan.hits)
     }
+}
+
+/// The blocks and the whole source of a segment. None if the filter does not select it.
+pub(crate) fn open(store: &Store, segment: &Segment, filter: &Filter) -> io::Result<Option<(Blocks, Arc<Source>)>> {
+    if !filter.overlaps(segment.span) || !filter.selects(&segment.source) {
+        return Ok(None);
+    }
+    let blocks = segment.blocks(&store.directory)?;
+    if !segment.source.lacks_details {
+        return Ok(Some((blocks, segment.source.clone())));
+    }
+    let source = Some(segment.read_source(&blocks.file)?).filter(|source| filter.selects(source));
+    let shared = |source: Source| Arc::new(Source { labels: store.labels.lock().intern(source.labels), ..source });
+    Ok(source.map(|source| (blocks, shared(source.truncated()))))
 }
 
 impl Reader {
@@ -124,26 +159,33 @@ impl Reader {
 
     /// Gives lines to the sink until it is full or some work is done. Never waits for new lines.
     pub fn read(&mut self, sink: &mut dyn Sink) -> Progress {
+        self.read_until(Instant::now() + BATCH_TIME_MAX, sink)
+    }
+
+    /// Takes at least one step, even if the deadline has passed.
+    pub(crate) fn read_until(&mut self, deadline: Instant, sink: &mut dyn Sink) -> Progress {
         let mut round = self.round.take().unwrap_or_else(|| self.plan(sink));
-        let (deadline, mut is_late) = (Instant::now() + READ_TIME_MAX, false);
+        let mut is_late = false;
         while !sink.is_full()
             && !is_late
             && let Some(Reverse((_, index))) = round.earliest.pop()
         {
             let part = &mut round.parts[index];
-            round.open -= usize::from(part.blocks.is_some());
-            if let Some((line, text)) = part.hits.pop_front() {
-                let number = part.first_line + line as u64;
-                sink.line(&part.segments[0].source, number, part.batch.line(line, text));
+            round.open -= usize::from(part.open.is_some());
+            if let Some(number) = part.open.as_mut().and_then(|open| open.give_line(sink)) {
                 self.positions.0.insert(part.log, number + 1);
             } else {
+                // A part whose scan pauses keeps its time, so it is the next one again.
                 let share = (HELD_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
-                part.load(&self.store.directory, &self.filter, &mut self.scanner, share, sink);
-                is_late = self.filter.reads_texts() && Instant::now() > deadline;
+                match part.open {
+                    None => part.open_segment(&self.store, &self.filter, sink),
+                    Some(_) => part.scan_block(&self.filter, &mut self.scanner, share, deadline, sink),
+                }
+                is_late = Instant::now() >= deadline;
             }
             if let Some(time) = part.next_time(&self.filter, sink) {
                 round.earliest.push(Reverse((time, index)));
-                round.open += usize::from(part.blocks.is_some());
+                round.open += usize::from(part.open.is_some());
             } else {
                 self.positions.0.insert(part.log, part.end_line);
                 self.offsets.insert(part.log, part.offset);
@@ -151,10 +193,27 @@ impl Reader {
             }
         }
         if round.earliest.is_empty() {
+            self.scanner.batch = Batch::default();
             return Progress::CaughtUp;
         }
         self.round = Some(round);
         Progress::More
+    }
+
+    /// Leaves the other lines of a namespace to the next round.
+    pub(crate) fn postpone(&mut self, namespace: &str) {
+        let Some(Round { parts, earliest, open }) = &mut self.round else { return };
+        self.scanner.paused = None;
+        earliest.retain(|&Reverse((_, index))| {
+            let stays = parts[index].segments[0].source.namespace != namespace;
+            if !stays {
+                let part = std::mem::take(&mut parts[index]);
+                *open -= usize::from(part.open.is_some());
+                let held = part.open.and_then(|open| open.held.front().map(|(number, _)| *number));
+                self.positions.0.insert(part.log, held.unwrap_or(part.next_line.max(part.segments[0].first_line)));
+            }
+            stays
+        });
     }
 
     /// Begins a round, and returns its segments.
@@ -165,18 +224,22 @@ impl Reader {
 
     fn plan(&mut self, sink: &mut dyn Sink) -> Round {
         let mut parts: Vec<Part> = Vec::new();
-        let mut positions = BTreeMap::new();
+        let (mut positions, mut gaps) = (BTreeMap::new(), Vec::new());
         let catalog = self.store.catalog.lock();
-        let mut segments = catalog.segments().peekable();
+        let mut segments = catalog.segments().filter(|segment| self.filter.selects_name(&segment.source)).peekable();
         while let Some(first) = segments.peek() {
             let log = first.id.log;
             let known = self.positions.0.get(&log).copied().or(self.expects_all.then_some(0));
             let (next_line, offset) = (known.unwrap_or(0), self.offsets.get(&log).copied().unwrap_or(0));
             let mut part = Part { log, next_line, end_line: next_line, offset, ..Part::default() };
             while let Some(segment) = segments.next_if(|segment| segment.id.log == log) {
-                if segment.end_line > part.end_line && self.filter.selects(&segment.source) {
+                if segment.end_line > part.end_line {
                     if known.is_some() && segment.first_line > part.end_line {
-                        sink.notice(missing(segment, Reason::Retention, segment.first_line - part.end_line));
+                        if !part.segments.is_empty() {
+                            // The round that begins at the gap reports it. This one may end before.
+                            continue;
+                        }
+                        gaps.push(missing(segment, Reason::Retention, segment.first_line - part.end_line));
                     }
                     if segment.lines() > 0 && self.filter.overlaps(segment.span) {
                         part.segments.push_back(segment.clone());
@@ -186,9 +249,14 @@ impl Reader {
             }
             positions.insert(log, part.segments.front().map_or(part.end_line, |first| first.first_line.max(next_line)));
             if !part.segments.is_empty() {
+                part.segments.shrink_to_fit();
                 parts.push(part);
             }
         }
+        drop(segments);
+        drop(catalog);
+        gaps.retain(|gap| gap.source.as_ref().is_some_and(|source| self.filter.selects(source)));
+        gaps.into_iter().for_each(|gap| sink.notice(gap));
         self.offsets.retain(|log, _| positions.contains_key(log));
         (self.positions, self.expects_all) = (Positions(positions), true);
         let earliest = parts.iter().enumerate().map(|(index, part)| Reverse((part.segments[0].span.min, index)));
@@ -196,71 +264,98 @@ impl Reader {
     }
 }
 
-impl Part {
-    /// Opens the first segment, or scans its next block.
-    fn load(&mut self, directory: &Path, filter: &Filter, scanner: &mut Scanner, share: usize, sink: &mut dyn Sink) {
-        let segment = &self.segments[0];
-        if let (Some(blocks), Some(block)) = (&self.blocks, self.next_block.take()) {
-            self.first_line = block.1.place.first_line;
-            // Compaction can have merged the block with lines that were read before, or that came after the round began.
-            let lines = self.next_line..block.1.end_line().min(segment.end_line);
-            self.next_line = lines.end;
-            let Some(mut hits) = scanner.scan(blocks, &block, filter) else {
-                return sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start));
-            };
-            hits.retain(|(index, _)| lines.contains(&(self.first_line + *index as u64)));
-            if let Some(rest) = self.hold(&scanner.batch, hits, share) {
-                (self.next_line, self.next_block) = (self.first_line + rest as u64, Some(block));
+impl Open {
+    /// Gives the first line that it holds to the sink, and returns its number.
+    fn give_line(&mut self, sink: &mut dyn Sink) -> Option<u64> {
+        let (number, (index, text)) = self.held.pop_front()?;
+        sink.line(&self.source, number, self.batch.line(index, text));
+        if self.held.is_empty() {
+            (self.batch, self.held) = Default::default();
+        }
+        Some(number)
+    }
+
+    /// Copies the first hits of a block, up to `share` bytes. A longer line is copied only when it is the next of all
+    /// logs. Returns the number of the first line that did not fit.
+    fn hold(&mut self, header: &Header, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<u64> {
+        let reached = self.next_time.take().unwrap_or(header.span.min);
+        for (index, text) in hits {
+            let (number, line) = (header.place.first_line + index as u64, scanned.line(index, text));
+            let text = self.batch.texts.len()..self.batch.texts.len() + line.text.len();
+            let is_next = self.held.is_empty() && line.time <= reached;
+            if text.end + self.held.len() * size_of::<(u64, Hit)>() > share && !is_next {
+                self.next_time = Some(line.time);
+                return Some(number);
             }
-            return;
+            self.held.push_back((number, (self.held.len(), text)));
+            self.batch.push(line);
         }
-        if !filter.overlaps(segment.span) {
-            self.segments.pop_front();
-            return;
-        }
+        None
+    }
+}
+
+impl Part {
+    /// Opens the first segment, or skips it.
+    fn open_segment(&mut self, store: &Store, filter: &Filter, sink: &mut dyn Sink) {
+        let segment = &self.segments[0];
         self.next_line = self.next_line.max(segment.first_line);
-        match segment.blocks(directory) {
-            Ok(mut blocks) => {
+        match open(store, segment, filter) {
+            Ok(Some((mut blocks, source))) => {
                 let there = blocks.header_at(self.offset).ok().flatten();
                 if there.is_some_and(|header| header.place.first_line == self.next_line) {
                     blocks.offset = self.offset;
                 }
-                self.blocks = Some(blocks);
+                let (next_block, next_time, batch, held) = Default::default();
+                self.open = Some(Box::new(Open { blocks, source, next_block, next_time, batch, held }));
+                return;
             }
+            Ok(None) => {}
             Err(error) => {
                 let reason = if error.kind() == io::ErrorKind::NotFound { Reason::Retention } else { Reason::Damaged };
                 sink.notice(missing(segment, reason, segment.end_line - self.next_line));
-                self.segments.pop_front();
             }
         }
+        self.segments.pop_front();
     }
 
-    /// Copies the first hits, up to about `share` bytes. Returns the index of the first line that did not fit.
-    fn hold(&mut self, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<usize> {
-        self.batch = scanned.without_texts();
-        for (index, text) in hits {
-            let start = self.batch.texts.len();
-            if start + self.hits.len() * size_of::<Hit>() >= share {
-                return Some(index);
+    fn scan_block(
+        &mut self,
+        filter: &Filter,
+        scanner: &mut Scanner,
+        share: usize,
+        deadline: Instant,
+        sink: &mut dyn Sink,
+    ) {
+        let Some(open) = &mut self.open else { return };
+        let Some(block @ (_, header)) = open.next_block else { return };
+        let segment = &self.segments[0];
+        // Compaction can have merged the block with lines that were read before, or that came after the round began.
+        let lines = self.next_line..header.end_line().min(segment.end_line);
+        let mut hits = match scanner.scan(&open.blocks, &block, filter, deadline) {
+            Scanned::Hits(hits) => hits,
+            Scanned::Paused => return,
+            Scanned::Damaged => {
+                sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start));
+                Vec::new()
             }
-            self.batch.texts.extend_from_slice(&scanned.texts[text]);
-            self.hits.push_back((index, start..self.batch.texts.len()));
-        }
-        None
+        };
+        hits.retain(|(index, _)| lines.contains(&(header.place.first_line + *index as u64)));
+        let rest = open.hold(&header, &scanner.batch, hits, share);
+        (self.next_line, open.next_block) = (rest.unwrap_or(lines.end), rest.and(Some(block)));
     }
 
     /// The time of the next hit, or a time before it. None at the end of the part.
     fn next_time(&mut self, filter: &Filter, sink: &mut dyn Sink) -> Option<i64> {
-        if let Some((index, _)) = self.hits.front() {
-            return Some(self.batch.times[*index]);
-        }
-        if let Some((_, header)) = self.next_block {
-            return Some(header.span.min);
-        }
-        if let Some(blocks) = &mut self.blocks {
+        if let Some(open) = &mut self.open {
+            if let Some((_, (index, _))) = open.held.front() {
+                return Some(open.batch.times[*index]);
+            }
+            if let Some((_, header)) = open.next_block {
+                return Some(open.next_time.unwrap_or(header.span.min));
+            }
             let segment = &self.segments[0];
             while self.next_line < segment.end_line {
-                let block = blocks.next_header().ok().flatten();
+                let block = open.blocks.next_header().ok().flatten();
                 let reached =
                     block.map_or(segment.end_line, |(_, header)| header.place.first_line.min(segment.end_line));
                 if reached > self.next_line {
@@ -269,12 +364,12 @@ impl Part {
                 }
                 let Some((_, header)) = block.filter(|_| self.next_line < segment.end_line) else { break };
                 if header.end_line() > self.next_line && filter.overlaps(header.span) {
-                    self.next_block = block;
+                    open.next_block = block;
                     return Some(header.span.min);
                 }
                 self.next_line = self.next_line.max(header.end_line());
             }
-            (self.offset, self.blocks) = (blocks.offset, None);
+            (self.offset, self.open) = (open.blocks.offset, None);
             self.segments.pop_front();
         }
         self.segments.front().map(|segment| segment.span.min)

@@ -3,19 +3,23 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::io::Write;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use knarr_value::json::write_str;
 use knarr_value::time::Timestamp;
 
+use crate::block::Header;
 use crate::filter::Filter;
 use crate::line::{Line, NANOS_PER_SECOND, Source, now};
 use crate::losses::Notice;
-use crate::reader::{Progress, Reader, Sink};
-use crate::segment::Segment;
+use crate::reader::{self, Progress, READ_TIME_MAX, Reader, Scanned, Sink};
+use crate::segment::{Blocks, Segment};
 use crate::store::Store;
+use crate::tail::Chance;
 
 /// A search for the last lines holds their times.
 pub const TAIL_LINES_MAX: u64 = 1_000_000;
@@ -35,9 +39,16 @@ pub struct Search {
 
 enum Stage {
     New,
+    /// Collecting the latest lines of these logs. The last one has had so many turns.
+    CatchUp {
+        logs: Vec<(PathBuf, Arc<Source>)>,
+        turns: usize,
+    },
     /// Looking for the time of the first of the last lines, in these segments, from the last one on.
     Tail {
         segments: Vec<Segment>,
+        /// The last segment, and its blocks that are left.
+        open: Option<(Blocks, Vec<(u64, Header)>)>,
         times: Vec<i64>,
         count: usize,
     },
@@ -60,26 +71,46 @@ impl Search {
     /// The next records, after a short piece of work; they may be none. Returns None after the end record. The flag
     /// says that the search follows, and has nothing more for now.
     pub fn read(&mut self) -> Option<(Vec<u8>, bool)> {
-        let mut is_idle = false;
-        match &mut self.stage {
-            Stage::New => self.begin(),
-            Stage::Tail { .. } => self.scan_for_tail(),
-            Stage::Stored | Stage::Live => is_idle = self.read_lines(),
-            Stage::Ended => return None,
-        }
+        self.read_until(Instant::now() + READ_TIME_MAX)
+    }
+
+    pub(crate) fn read_until(&mut self, deadline: Instant) -> Option<(Vec<u8>, bool)> {
+        let is_idle = loop {
+            match self.stage {
+                Stage::New => {
+                    let logs = self.store.logs(|source, _| self.reader.filter.selects_name(source));
+                    self.stage = Stage::CatchUp { logs, turns: 0 };
+                }
+                Stage::CatchUp { .. } => self.catch_up(),
+                Stage::Tail { .. } => self.scan_for_tail(deadline),
+                Stage::Stored | Stage::Live => break self.read_lines(deadline),
+                Stage::Ended => return None,
+            }
+            if Instant::now() >= deadline {
+                break false;
+            }
+        };
         self.output.sources.clear();
         Some((self.output.take(), is_idle))
     }
 
+    /// Gives one log a turn.
+    fn catch_up(&mut self) {
+        let Stage::CatchUp { logs, turns } = &mut self.stage else { return };
+        let Some((path, source)) = logs.last() else { return self.begin() };
+        // The collector's thread reports the errors.
+        let has_more = self.reader.filter.selects(source) && self.store.turn(path, Chance::More).unwrap_or(false);
+        *turns += 1;
+        if !has_more || *turns == CATCH_UP_TURNS {
+            logs.pop();
+            *turns = 0;
+        }
+    }
+
     fn begin(&mut self) {
         let filter = &self.reader.filter;
-        for _ in 0..CATCH_UP_TURNS {
-            // The collector's thread reports the errors.
-            if !self.store.collect(|source, _| filter.selects(source)).0 {
-                break;
-            }
-        }
-        for loss in &self.store.catalog.lock().losses.recent {
+        let losses = self.store.catalog.lock().losses.recent.clone();
+        for loss in &losses {
             if filter.overlaps(loss.span) && loss.source.as_ref().is_none_or(|source| filter.selects(source)) {
                 self.output.notice(Notice { source: loss.source.clone(), reason: loss.reason, lines: loss.lines });
             }
@@ -87,45 +118,56 @@ impl Search {
         let mut segments = self.reader.begin(&mut self.output);
         segments.sort_by_key(|segment| segment.span.max);
         self.output.since = self.reader.filter.since;
-        self.stage = self.tail.map_or(Stage::Stored, |count| Stage::Tail { segments, times: Vec::new(), count });
+        self.stage =
+            self.tail.map_or(Stage::Stored, |count| Stage::Tail { segments, open: None, times: Vec::new(), count });
     }
 
-    /// Scans one segment. The filter's `since` rises as lines are found, so older blocks are skipped.
-    fn scan_for_tail(&mut self) {
-        let Stage::Tail { segments, times, count } = &mut self.stage else { return };
+    /// Opens a segment, or scans one block. The filter's `since` rises as lines are found, so older blocks are skipped.
+    fn scan_for_tail(&mut self, deadline: Instant) {
+        let Stage::Tail { segments, open, times, count } = &mut self.stage else { return };
         let (filter, count) = (&mut self.reader.filter, *count);
         if count == 0 {
             filter.since = Some(i64::MAX);
         }
-        let Some(segment) = segments.pop().filter(|segment| filter.since.is_none_or(|since| segment.span.max >= since))
+        let Some(segment) =
+            segments.last().filter(|segment| filter.since.is_none_or(|since| segment.span.max >= since))
         else {
             self.output.skipped = (filter.since, times.len().saturating_sub(count));
             self.stage = Stage::Stored;
             return;
         };
-        // The reader reports what cannot be read, if it is among the last lines.
-        let Ok(mut blocks) = segment.blocks(&self.store.directory) else { return };
-        let headers: Vec<_> = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
-        for block in headers.iter().rev() {
-            if !filter.overlaps(block.1.span) {
-                continue;
+        let Some((blocks, headers)) = open else {
+            // The reader reports what cannot be read, if it is among the last lines.
+            if let Ok(Some((mut blocks, _))) = reader::open(&self.store, segment, filter) {
+                let headers = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
+                *open = Some((blocks, headers));
+            } else {
+                segments.pop();
             }
-            let hits = self.reader.scanner.scan(&blocks, block, filter).unwrap_or_default();
+            return;
+        };
+        if let Some(block) = headers.pop().filter(|block| filter.overlaps(block.1.span)) {
+            let hits = match self.reader.scanner.scan(blocks, &block, filter, deadline) {
+                Scanned::Hits(hits) => hits,
+                Scanned::Paused => return headers.push(block),
+                Scanned::Damaged => Vec::new(),
+            };
             let in_round =
                 hits.iter().filter(|(index, _)| block.1.place.first_line + (*index as u64) < segment.end_line);
             times.extend(in_round.map(|(index, _)| self.reader.scanner.batch.times[*index]));
-            if times.len() >= count.saturating_mul(2) {
-                filter.since = Some(keep_newest(times, count));
-            }
         }
-        if times.len() >= count {
+        if times.len() >= count.saturating_mul(if headers.is_empty() { 1 } else { 2 }) {
             filter.since = Some(keep_newest(times, count));
+        }
+        if headers.is_empty() {
+            *open = None;
+            segments.pop();
         }
     }
 
     /// Returns whether it has to wait for new lines.
-    fn read_lines(&mut self) -> bool {
-        let is_caught_up = self.reader.read(&mut self.output) == Progress::CaughtUp;
+    fn read_lines(&mut self, deadline: Instant) -> bool {
+        let is_caught_up = self.reader.read_until(deadline, &mut self.output) == Progress::CaughtUp;
         // Lines are stored a little after their time.
         let is_over = self.reader.filter.until.is_some_and(|until| until < now() - 5 * NANOS_PER_SECOND);
         if self.output.left == 0 || (is_caught_up && (!self.follow || is_over)) {
@@ -230,7 +272,8 @@ fn fields(source: &Source) -> Vec<u8> {
         let _ = write!(out, ",\"owners\":{}", serde_json::json!(source.owners));
     }
     if !source.labels.is_empty() {
-        let _ = write!(out, ",\"labels\":{}", serde_json::json!(source.labels));
+        out.extend(b",\"labels\":");
+        let _ = serde_json::to_writer(&mut out, &source.labels);
     }
     out
 }

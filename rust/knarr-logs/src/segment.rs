@@ -21,7 +21,7 @@ use crate::tail::Cursor;
 const MAGIC: &[u8; 8] = b"KNARRLOG";
 const VERSION: u32 = 1;
 const FIXED_BYTES: usize = 20;
-/// A pod with its labels has at most 1.5 MiB.
+/// Earlier releases stored all labels of a pod, which has at most 1.5 MiB.
 const PREAMBLE_BYTES_MAX: usize = 4 << 20;
 /// Bytes that are searched at a time for the next block after a damaged one.
 const SCAN_BYTES: usize = 64 << 10;
@@ -64,6 +64,7 @@ pub(crate) struct Preamble {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub id: SegmentId,
+    /// Only its summary.
     pub source: Arc<Source>,
     pub first_line: u64,
     pub end_line: u64,
@@ -96,29 +97,21 @@ impl Segment {
     }
 
     fn empty(id: SegmentId, preamble: &Preamble, start: u64) -> Segment {
-        let (source, first_line) = (preamble.source.clone(), preamble.first_line);
+        let (source, first_line) = (preamble.source.summary(), preamble.first_line);
         Segment { id, source, first_line, end_line: first_line, span: Span::EMPTY, start, bytes: start }
     }
 
     /// Reads the preamble and the last block.
-    pub fn load(directory: &Path, id: SegmentId) -> io::Result<Loaded> {
+    pub fn load(directory: &Path, id: SegmentId, node: &str) -> io::Result<Loaded> {
         let file = OpenOptions::new().read(true).write(true).open(id.path(directory))?;
         let mut bytes = Vec::new();
-        read_at(&file, 0, FIXED_BYTES, &mut bytes)?;
-        let Some((&[version, len, sum], _)) =
-            bytes.strip_prefix(MAGIC).and_then(|rest| rest.as_chunks().0.split_first_chunk())
-        else {
-            return Ok(Loaded::Damaged);
-        };
-        let [version, len, sum] = [version, len, sum].map(u32::from_le_bytes);
-        read_at(&file, FIXED_BYTES as u64, PREAMBLE_BYTES_MAX.min(len as usize), &mut bytes)?;
-        if checksum(version, &bytes) != sum {
-            return Ok(Loaded::Damaged);
-        }
-        if version != VERSION {
-            return Ok(Loaded::NewerVersion);
+        match read_preamble(&file, &mut bytes)? {
+            Some(VERSION) => {}
+            Some(_) => return Ok(Loaded::NewerVersion),
+            None => return Ok(Loaded::Damaged),
         }
         let Ok(mut preamble) = serde_json::from_slice::<Box<Preamble>>(&bytes) else { return Ok(Loaded::Damaged) };
+        node.clone_into(&mut Arc::make_mut(&mut preamble.source).node);
         let mut segment = Segment::empty(id, &preamble, (FIXED_BYTES + bytes.len()) as u64);
         let len = file.metadata()?.len();
         let mut blocks = Blocks { file, offset: segment.start, len };
@@ -138,14 +131,34 @@ impl Segment {
         self.end_line.saturating_sub(self.first_line)
     }
 
+    /// Retention cannot remove a segment without lines, so its labels must not count: others would pay for them.
     pub fn disk_bytes(&self) -> u64 {
-        self.bytes.next_multiple_of(PAGE_BYTES)
+        if self.lines() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
+    }
+
+    /// The source with all details, from the segment's open file.
+    pub fn read_source(&self, file: &File) -> io::Result<Source> {
+        let mut bytes = Vec::new();
+        read_preamble(file, &mut bytes)?.ok_or(io::ErrorKind::InvalidData)?;
+        let preamble: Preamble = serde_json::from_slice(&bytes)?;
+        Ok(Source { node: self.source.node.clone(), ..Arc::unwrap_or_clone(preamble.source) })
     }
 
     pub fn blocks(&self, directory: &Path) -> io::Result<Blocks> {
         let file = File::open(self.id.path(directory))?;
         Ok(Blocks { len: file.metadata()?.len(), file, offset: self.start })
     }
+}
+
+/// Fills `bytes` with the preamble, and returns its version. None if it is damaged.
+fn read_preamble(file: &File, bytes: &mut Vec<u8>) -> io::Result<Option<u32>> {
+    read_at(file, 0, FIXED_BYTES, bytes)?;
+    let Some(numbers) = bytes.strip_prefix(MAGIC).and_then(|rest| rest.as_chunks().0.first_chunk()) else {
+        return Ok(None);
+    };
+    let [version, len, sum] = numbers.map(u32::from_le_bytes);
+    read_at(file, FIXED_BYTES as u64, PREAMBLE_BYTES_MAX.min(len as usize), bytes)?;
+    Ok((checksum(version, bytes) == sum).then_some(version))
 }
 
 /// It covers the version, so that a damaged one is not taken for a newer one.

@@ -13,8 +13,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::backlog::Backlog;
 use crate::catalog::Catalog;
 use crate::collector::Collector;
+use crate::labels::Interner;
 use crate::line::{NANOS_PER_SECOND, Source};
 use crate::losses::Reason;
 use crate::record::Format;
@@ -52,6 +54,8 @@ pub struct Store {
     /// Nanoseconds.
     pub(crate) max_age: i64,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
+    /// Of the segments that readers have open.
+    pub(crate) labels: Mutex<Interner>,
     /// With the lock of the directory. None after `close`.
     collector: Mutex<Option<(Collector, File)>>,
     problem: Mutex<String>,
@@ -74,7 +78,7 @@ impl Store {
         let mut collector = Collector::open(&directory, &node, max_age, Arc::clone(&catalog))?;
         collector.set_max_bytes(max_bytes);
         let (collector, problem, thread) = (Mutex::new(Some((collector, lock))), Mutex::default(), Mutex::default());
-        Ok(Arc::new(Store { directory, node, max_age, catalog, collector, problem, thread }))
+        Ok(Arc::new(Store { directory, node, max_age, catalog, labels: Mutex::default(), collector, problem, thread }))
     }
 
     /// Collects in a thread, until `close`.
@@ -137,16 +141,8 @@ impl Store {
         }
     }
 
-    /// Gives each selected log one turn. Returns whether one has more lines. An error costs only its log's turn.
-    pub(crate) fn collect(&self, which: impl Fn(&Source, Phase) -> bool) -> (bool, io::Result<()>) {
-        let (mut more, mut result) = (false, Ok(()));
-        for path in self.paths(|_, source, phase| which(source, phase)) {
-            match self.turn(&path, Chance::More) {
-                Ok(has_more) => more |= has_more,
-                Err(error) => result = Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
-            }
-        }
-        (more, result)
+    pub(crate) fn logs(&self, which: impl Fn(&Source, Phase) -> bool) -> Vec<(PathBuf, Arc<Source>)> {
+        self.with(|collector| Ok(collector.logs(which))).unwrap_or_default()
     }
 
     pub(crate) fn maintain(&self) -> io::Result<()> {
@@ -158,14 +154,18 @@ impl Store {
 
     fn run(&self, stop: &mpsc::Receiver<()>) {
         let (mut wait, mut maintained) = (Duration::ZERO, None::<Instant>);
+        let (mut backlog, mut polled) = (Backlog::default(), Instant::now());
         while stop.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
             let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE);
-            let is_behind = wait.is_zero();
+            if is_due || backlog.is_empty() || polled.elapsed() >= POLL {
+                backlog.add(self.logs(|_, phase| phase == Phase::Running || is_due));
+                polled = Instant::now();
+            }
             let round = catch_unwind(AssertUnwindSafe(|| {
-                let (more, result) = self.collect(|_, phase| phase == Phase::Running || is_due || is_behind);
-                (more, if is_due { result.and(self.maintain()) } else { result })
+                let result = backlog.round(|path| self.turn(path, Chance::More));
+                if is_due { result.and(self.maintain()) } else { result }
             }));
-            let (more, result) = round.unwrap_or_else(|_| (false, Err(io::Error::other("the collector panicked"))));
+            let result = round.unwrap_or_else(|_| Err(io::Error::other("the collector panicked")));
             if is_due {
                 maintained = Some(Instant::now());
             }
@@ -173,7 +173,7 @@ impl Store {
             if is_due || result.is_err() {
                 *self.problem.lock() = result.err().map(|error| error.to_string()).unwrap_or_default();
             }
-            wait = if more { Duration::ZERO } else { POLL };
+            wait = if backlog.is_empty() { POLL } else { Duration::ZERO };
         }
     }
 
@@ -181,7 +181,7 @@ impl Store {
         /// 4 GiB. A writer that is faster than the collector must not keep the caller forever.
         const TURNS_MAX: usize = 1024;
         let mut result = Ok(());
-        for path in self.paths(|path, _, _| path.starts_with(prefix)) {
+        for path in self.with(|collector| Ok(collector.paths(prefix))).unwrap_or_default() {
             let drain_one = || {
                 if let Some(phase) = phase {
                     self.with(|collector| {
@@ -201,22 +201,19 @@ impl Store {
         result
     }
 
-    fn turn(&self, path: &Path, chance: Chance) -> io::Result<bool> {
+    /// Stores the next lines of one log. Returns whether it has more.
+    pub(crate) fn turn(&self, path: &Path, chance: Chance) -> io::Result<bool> {
         self.with(|collector| {
-            for _ in 0..STEPS_PER_TURN {
+            let mut steps = (0..STEPS_PER_TURN).map(|_| {
                 let more = collector.step(path, chance);
                 // If the disk is too full for this, the next step or the maintenance reports it.
                 let _ = collector.remove_excess();
-                if !more? {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
+                more
+            });
+            let more = steps.find(|more| !matches!(more, Ok(true))).unwrap_or(Ok(true));
+            collector.spill(path);
+            more
         })
-    }
-
-    fn paths(&self, which: impl Fn(&Path, &Source, Phase) -> bool) -> Vec<PathBuf> {
-        self.with(|collector| Ok(collector.paths(which))).unwrap_or_default()
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Collector) -> io::Result<T>) -> io::Result<T> {

@@ -14,6 +14,7 @@ use crate::block::Batch;
 use crate::files::{LogFile, generations, read_at};
 use crate::line::{LINE_BYTES_MAX, Line, NANOS_PER_SECOND, Stream, now};
 use crate::record::{Format, Parser, Record};
+use crate::spool::Spool;
 
 /// Bytes of a file that make one block. Larger blocks compress better, but a search holds one for each container.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -45,7 +46,15 @@ pub(crate) struct Cursor {
 struct Partial {
     start: Position,
     time: i64,
-    text: Vec<u8>,
+    text: Spool,
+}
+
+impl Partial {
+    fn end(&self, stream: Stream, batch: &mut Batch) {
+        let text = self.text.read();
+        let line = cut(self.time, stream, &text);
+        batch.push(Line { truncated: line.truncated || text.len() < self.text.len(), ..line });
+    }
 }
 
 #[derive(Default)]
@@ -151,6 +160,13 @@ impl Tail {
             self.end_partials(batch, |_| true);
         }
         Ok(outcome)
+    }
+
+    /// Frees the memory of long lines that have not ended.
+    pub fn spill(&mut self, directory: &Path) {
+        for partial in self.streams.iter_mut().filter_map(|state| state.partial.as_mut()) {
+            partial.text.spill(directory);
+        }
     }
 
     fn offset(&self) -> u64 {
@@ -279,7 +295,7 @@ impl Tail {
     fn end_partials(&mut self, batch: &mut Batch, which: impl Fn(&Partial) -> bool) {
         for (state, stream) in self.streams.iter_mut().zip([Stream::Stdout, Stream::Stderr]) {
             if let Some(partial) = state.partial.take_if(|partial| which(partial)) {
-                batch.push(cut(partial.time, stream, &partial.text));
+                partial.end(stream, batch);
             }
         }
     }
@@ -292,10 +308,11 @@ impl StreamState {
         } else if self.partial.is_none() && !record.partial {
             batch.push(cut(record.time, record.stream, &record.text));
         } else {
-            let partial = self.partial.get_or_insert_with(|| Partial { start, time: record.time, text: Vec::new() });
-            partial.text.extend_from_slice(&record.text);
+            let partial =
+                self.partial.get_or_insert_with(|| Partial { start, time: record.time, text: Spool::default() });
+            partial.text.push(&record.text);
             if !record.partial || partial.text.len() > LINE_BYTES_MAX {
-                batch.push(cut(partial.time, record.stream, &partial.text));
+                partial.end(record.stream, batch);
                 (self.partial, self.discarding) = (None, record.partial);
             }
         }

@@ -7,21 +7,25 @@ use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::block::{Batch, Decoder, Encoder, Place};
 use crate::files::{read_at, replace};
+use crate::line::Source;
 use crate::segment::{Preamble, Segment, SegmentId};
 use crate::tail::Cursor;
 
 /// A block with less text is merged with its neighbours, up to `MERGED_BYTES`.
 const SMALL_BYTES: usize = 128 << 10;
 const MERGED_BYTES: usize = 384 << 10;
+/// A search needs memory and time for each line of a block, however short it is.
+const MERGED_LINES: u64 = 16_384;
 /// A segment is compacted when it has this many new small blocks, and they are a quarter of it. So a byte is copied
 /// only a few times.
 const SMALL_BLOCKS_MAX: u64 = 256;
 
 pub(crate) struct Writer {
-    /// For the next segment: it has the newest source and cursor.
+    /// For the next segment: it has the source of this one, and the newest cursor.
     pub preamble: Preamble,
     pub segment: Segment,
     small_blocks: u64,
@@ -67,10 +71,11 @@ impl Writer {
     }
 
     /// Begins the next segment.
-    pub fn roll(&mut self, directory: &Path) -> io::Result<()> {
-        self.preamble.first_line = self.segment.end_line;
+    pub fn roll(&mut self, directory: &Path, source: Arc<Source>) -> io::Result<()> {
+        let preamble = Preamble { source, first_line: self.segment.end_line, ..self.preamble.clone() };
         let id = SegmentId { number: self.segment.id.number + 1, ..self.segment.id };
-        self.segment = Segment::create(directory, id, &self.preamble)?;
+        self.segment = Segment::create(directory, id, &preamble)?;
+        self.preamble = preamble;
         (self.small_blocks, self.small_bytes) = (0, 0);
         Ok(())
     }
@@ -110,7 +115,7 @@ fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: 
         blocks.read_payload(offset, &header, &mut bytes)?;
         decoder.decode(&header, &bytes, &mut batch).ok_or_else(damaged)?;
         merged.append(&batch);
-        if merged.texts.len() >= MERGED_BYTES || next_line >= segment.end_line {
+        if merged.texts.len() >= MERGED_BYTES || merged.len() >= MERGED_LINES || next_line >= segment.end_line {
             out.write_all(&encoder.encode(&merged, Place { first_line: next_line - merged.len(), ..header.place })?)?;
             merged.clear();
         }

@@ -35,6 +35,10 @@ impl LogExport {
         (batch.lines, batch.lost, batch.progress == Progress::More)
     }
 
+    fn namespace_lines(&self, py: Python<'_>) -> Vec<usize> {
+        py.detach(|| self.0.lock().namespace_lines())
+    }
+
     fn encode<'py>(&self, py: Python<'py>, start: usize, stop: usize, id: &str) -> PyResult<Bound<'py, PyBytes>> {
         Ok(PyBytes::new(py, &py.detach(|| self.0.lock().encode(start..stop, id))?))
     }
@@ -81,13 +85,37 @@ impl VictoriaLogsQuery {
     }
 
     fn decode<'py>(&self, py: Python<'py>, response: &[u8]) -> PyResult<Vec<Row<'py>>> {
-        let rows = py.detach(|| self.0.decode(response)).ok_or_else(|| value_error("not a row of VictoriaLogs"))?;
-        Ok(rows.iter().map(|row| (row.time, row.source, row.number, PyBytes::new(py, &row.record))).collect())
+        let (steps, mut rows) = (self.decode_in_steps(response), Vec::new());
+        while let Some(more) = steps.__next__(py)? {
+            rows.extend(more);
+        }
+        Ok(rows)
+    }
+
+    fn decode_in_steps(&self, response: &[u8]) -> VictoriaLogsRows {
+        VictoriaLogsRows(Mutex::new(self.0.decode(response.to_vec())))
+    }
+}
+
+#[pyclass(frozen, module = "knarr._core")]
+struct VictoriaLogsRows(Mutex<export::Rows>);
+
+#[pymethods]
+impl VictoriaLogsRows {
+    fn __iter__(this: Py<Self>) -> Py<Self> {
+        this
+    }
+
+    fn __next__<'py>(&self, py: Python<'py>) -> PyResult<Option<Vec<Row<'py>>>> {
+        let Some(rows) = py.detach(|| self.0.lock().next()) else { return Ok(None) };
+        let rows = rows.ok_or_else(|| value_error("not a row of VictoriaLogs"))?;
+        Ok(Some(rows.iter().map(|row| (row.time, row.source, row.number, PyBytes::new(py, &row.record))).collect()))
     }
 }
 
 pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<LogExport>()?;
     module.add_class::<VictoriaLogsQuery>()?;
+    module.add_class::<VictoriaLogsRows>()?;
     module.add_function(wrap_pyfunction!(otlp_rejected_lines, module)?)
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use knarr_logs::{Filter, Format, Options, Query, Search, Source, Store, TAIL_LINES_MAX};
+use knarr_logs::{Filter, Format, Labels, Options, Query, Search, Source, Store, TAIL_LINES_MAX};
 use parking_lot::Mutex;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
+use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBytes, PyDict};
 
 /// The attributes of `knarr.kits.log_query.LogQuery` that a node needs.
@@ -40,8 +41,31 @@ struct PySource {
     attempt: u32,
     image: String,
     owners: Vec<String>,
-    labels: BTreeMap<String, String>,
+    #[pyo3(from_py_with = to_labels)]
+    labels: Labels,
     component: String,
+}
+
+/// From a dict or a `LogLabels`.
+fn to_labels(object: &Bound<'_, PyAny>) -> PyResult<Labels> {
+    if let Ok(shared) = object.cast::<LogLabels>() {
+        return Ok(shared.get().0.clone());
+    }
+    let entries = object.cast::<PyDict>()?.iter();
+    entries.map(|(key, value)| Ok((key.extract::<PyBackedStr>()?, value.extract::<PyBackedStr>()?))).collect()
+}
+
+/// LogLabels(labels): as many of a pod's labels as are stored. Its containers share them.
+#[pyclass(frozen, eq, module = "knarr._core")]
+#[derive(PartialEq)]
+struct LogLabels(Labels);
+
+#[pymethods]
+impl LogLabels {
+    #[new]
+    fn new(labels: &Bound<'_, PyAny>) -> PyResult<Self> {
+        Ok(LogLabels(to_labels(labels)?.truncated()))
+    }
 }
 
 /// LogFilter(query): a compiled LogQuery. Raises ValueError with one line for the user.
@@ -104,8 +128,8 @@ impl LogStore {
     fn track(&self, py: Python<'_>, path: PathBuf, source: PySource, running: bool) -> PyResult<()> {
         let PySource { namespace, pod, uid, container, attempt, image, owners, labels, component } = source;
         let format = if component.is_empty() { Format::Container } else { Format::Plain };
-        let node = String::new();
-        let source = Source { node, namespace, pod, uid, container, attempt, image, owners, labels, component };
+        let source =
+            Source { namespace, pod, uid, container, attempt, image, owners, labels, component, ..Source::default() };
         Ok(py.detach(|| self.0.track(&path, format, source, running))?)
     }
 
@@ -160,6 +184,7 @@ impl LogSearch {
 
 pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<LogFilter>()?;
+    module.add_class::<LogLabels>()?;
     module.add_class::<LogStore>()?;
     module.add_class::<LogSearch>()
 }

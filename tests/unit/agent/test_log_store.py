@@ -8,9 +8,12 @@ import json
 import shutil
 import subprocess
 import sys
+import threading
 import time
+from types import SimpleNamespace
 
 import pytest
+from knarr._core import LogLabels
 from knarr.agent import AgentConfig
 from knarr.agent.log_store import search
 from knarr.agent.log_store.budget import budget
@@ -18,6 +21,7 @@ from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.log_store.search import LogSearches, TooManySearches
 from knarr.agent.log_store.sources import owners
 from knarr.agent.node.pressure import THRESHOLDS, Seen
+from knarr.agent.runtime import ContainerState
 from knarr.agent.server.logs import normal_time
 from knarr.kits.log_query import LogQuery
 from knarr.kits.log_settings import LogSettings
@@ -137,6 +141,68 @@ async def test_followers_leave_room_for_searches_until_they_are_too_many(collect
     assert (await records(searches.search(LogQuery())))[0]["message"] == "new"
     assert json.loads(await anext(chunk async for chunk in followers[0] if chunk != b"\n"))["message"] == "new"
     await followers[0].aclose()
+
+
+class StuckStore:
+    """Its calls for the namespace `noisy` are noted, and block until `released` is set."""
+
+    def __init__(self):
+        self.released, self.calls = threading.Event(), []
+
+    def block(self, namespace, call):
+        if namespace == "noisy":
+            self.calls.append(call)
+            self.released.wait()
+
+    def stats(self):
+        return {"problem": ""}
+
+    def search(self, query):
+        return SimpleNamespace(read=lambda: self.block(query.namespace, query.pod))
+
+    def track(self, _path, source, _running):
+        self.block(source.namespace, source.labels)
+
+    def close(self):
+        self.calls.append("close")
+
+
+@pytest.fixture
+def stuck(collector):
+    store = collector.store = StuckStore()
+    yield store
+    store.released.set()
+
+
+async def test_a_namespace_has_a_share_of_the_searches_and_those_without_a_client_stop(collector, stuck, monkeypatch):
+    monkeypatch.setattr(LogQuery, "compile", lambda query: query)
+    monkeypatch.setattr(search, "KEEP_ALIVE_SECONDS", 0.01)
+    monkeypatch.setattr(search, "NAMESPACE_SEARCHES_MAX", 4)
+    searches = LogSearches(collector, "a")
+    noisy = [searches.search(LogQuery(namespace="noisy", pod=pod)) for pod in "abcd"]
+    assert [await anext(each) for each in noisy] == [b"\n"] * 4
+    with pytest.raises(TooManySearches, match="in the namespace noisy"):
+        searches.search(LogQuery(namespace="noisy"))
+    assert await records(searches.search(LogQuery(namespace="shop"))) == []
+
+    await until(lambda: stuck.calls)
+    for each in noisy:
+        await each.aclose()
+    stuck.released.set()
+    await records(searches.search(LogQuery(namespace="noisy", pod="later")))
+    assert stuck.calls == ["a", "later"]
+
+
+async def test_label_changes_neither_queue_up_nor_delay_the_start_of_another_namespaces_pod(collector, stuck):
+    container = SimpleNamespace(name="app", attempt=0, state=ContainerState.RUNNING)
+    for change in range(10):
+        metadata = {"namespace": "noisy", "name": "flood", "uid": "n", "labels": {"n": str(change)}}
+        collector.observe(POD | {"metadata": metadata}, [container])
+        await until(lambda: stuck.calls)
+    await collector.expect(POD, "app", 0)
+    stuck.released.set()
+    await collector.close()
+    assert stuck.calls == [LogLabels({"n": "0"}), LogLabels({"n": "9"}), "close"]
 
 
 COLLECT = """

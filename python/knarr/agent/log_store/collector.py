@@ -7,9 +7,9 @@ import logging
 import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import asynccontextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -22,7 +22,8 @@ from ..node.pressure import THRESHOLDS, Seen
 from ..pods.podspec import log_dir_name
 from ..runtime import Container, ContainerState
 from .budget import budget
-from .sources import LogSource, container_source
+from .sources import LogSource, PodSources
+from .threads import NamespaceThreads
 
 if TYPE_CHECKING:
     from knarr._core import LogStore
@@ -33,6 +34,24 @@ log = logging.getLogger(__name__)
 
 CHECK_SECONDS = 5.0
 """How often the free space and the collector's health are checked."""
+THREADS = 4
+"""For each of two kinds of calls. They take turns at the store's lock, so together they use one core."""
+
+
+@dataclass
+class _Log:
+    path: Path
+    source: LogSource
+    running: bool
+    tracking: Future[None] | None = None
+    """The last call that tells the store. It reads the other fields when it runs."""
+
+
+@dataclass
+class _Pod:
+    sources: PodSources = field(default_factory=PodSources)
+    logs: dict[tuple[str, str], _Log] = field(default_factory=dict)
+    """By the container's name and the file's."""
 
 
 class LogCollector:
@@ -46,9 +65,11 @@ class LogCollector:
         self.is_enabled = config.logs is not None and config.logs.collect
         self.problem = "it is starting"
         """Why there is no store, although it is enabled."""
-        # One thread keeps the calls in order.
-        self._queue = ThreadPoolExecutor(1, "log-store")
-        self._tracked: dict[Path, tuple[LogSource, bool]] = {}
+        self._queue = NamespaceThreads(THREADS, "log-store")
+        # Reading a log to its end can take long, and no container's start should wait for that.
+        self._draining = NamespaceThreads(THREADS, "log-drain")
+        self._pods: dict[str, _Pod] = {}
+        """By the names of their directories."""
         self._shippers: list[Shipper] = []
 
     async def open(self) -> None:
@@ -63,9 +84,10 @@ class LogCollector:
             return
         self.store = store
         for component, path in self._config.own_logs.items():
-            self._tracked[path] = (LogSource(component=component), True)
-        for path, (source, running) in self._tracked.items():
-            self._submit(partial(store.track, path, source, running))
+            self._tell_store(_Log(path, LogSource(component=component), True))
+        for pod in self._pods.values():
+            for each in pod.logs.values():
+                self._tell_store(each)
         store.start()
 
     async def run(self) -> None:
@@ -108,9 +130,12 @@ class LogCollector:
 
     async def close(self) -> None:
         if self.store is not None:
-            await self._wait(self.store.close)
+            for namespace in {self._namespace(self._logs_dir / name) for name in self._pods}:
+                await self._wait(namespace, lambda: None)
+            await self._wait("", self.store.close)
             self.store = None
         self._queue.shutdown(wait=False)
+        self._draining.shutdown(wait=False)
 
     def metrics(self) -> dict[str, float]:
         if self.store is None:
@@ -129,7 +154,7 @@ class LogCollector:
     async def expect(self, pod: Mapping[str, Any], name: str, attempt: int) -> None:
         """Before a container starts, so that its lines are found even if the agent dies and the pod is deleted."""
         if (tracking := self._track(pod, name, attempt, running=True)) is not None:
-            await asyncio.wrap_future(tracking)
+            await asyncio.shield(asyncio.wrap_future(tracking))
 
     def observe(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> None:
         """The pod's labels or the states of its containers may have changed."""
@@ -139,15 +164,28 @@ class LogCollector:
     def _track(self, pod: Mapping[str, Any], name: str, attempt: int, running: bool) -> Future[None] | None:
         if not self.is_enabled or not self._config.real:
             return None
-        path = self._path(pod, name, attempt)
-        known, was_running = self._tracked.get(path, (None, running))
-        if known is not None and (known.labels, was_running) == (pod["metadata"].get("labels") or {}, running):
+        tracked, key = self._pods.setdefault(log_dir_name(pod), _Pod()), (name, f"{attempt}.log")
+        source = tracked.sources.get(pod, name, attempt)
+        if (known := tracked.logs.get(key)) is None:
+            known = tracked.logs[key] = _Log(self._path(pod, name, attempt), source, running)
+        elif (known.source.labels, known.running) == (source.labels, running):
             return None
-        source = container_source(pod, name, attempt)
-        if known is not None:  # the spec may have a new image by now
-            source = replace(known, labels=source.labels, owners=source.owners)
-        self._tracked[path] = (source, running)
-        return None if self.store is None else self._submit(partial(self.store.track, path, source, running))
+        else:  # the spec may have a new image by now
+            known.source, known.running = replace(source, image=known.source.image), running
+        self._tell_store(known)
+        return known.tracking
+
+    def _tell_store(self, entry: _Log) -> None:
+        """At most one call waits for each log, however fast its pod changes."""
+        store, last = self.store, entry.tracking
+        if store is not None and (last is None or last.running() or last.done()):
+            entry.tracking = self._submit(
+                entry.source.namespace, lambda: store.track(entry.path, entry.source, entry.running)
+            )
+
+    def _namespace(self, path: Path) -> str:
+        """path: a pod's directory, or a log in it."""
+        return (path if path.parent == self._logs_dir else path.parent.parent).name.partition("_")[0]
 
     def _path(self, pod: Mapping[str, Any], name: str, attempt: int) -> Path:
         return self._logs_dir.joinpath(log_dir_name(pod), name, f"{attempt}.log")
@@ -155,7 +193,7 @@ class LogCollector:
     async def flush(self, path: Path) -> None:
         """Before a rotation, which compresses and removes older files."""
         if self.store is not None:
-            await asyncio.to_thread(_logging_errors, partial(self.store.flush, path))
+            await self._drain(self.store.flush, path)
 
     @asynccontextmanager
     async def removing(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> AsyncIterator[None]:
@@ -178,29 +216,36 @@ class LogCollector:
 
     async def remove_pod(self, uid: str) -> None:
         if self._config.real:
-            paths = list(self.pod_directories(uid).values())
+            tracked = (self._logs_dir / name for name in self._pods if name.endswith(f"_{uid}"))
+            paths = list({*self.pod_directories(uid).values(), *tracked})
             await self._finish(paths)
             await self._remove(paths)
 
     async def _finish(self, paths: list[Path]) -> None:
-        if self.store is not None and paths:
-            await self._wait(lambda: None)
+        if (store := self.store) is not None and paths:
+            await self._wait(self._namespace(paths[0]), lambda: None)
             for path in paths:
-                await asyncio.to_thread(_logging_errors, partial(self.store.finish, path))
+                await self._drain(store.finish, path)
+
+    async def _drain(self, method: Callable[[Path], None], path: Path) -> None:
+        call = partial(_logging_errors, partial(method, path))
+        await asyncio.wrap_future(self._draining.submit_for(self._namespace(path), call))
 
     async def _remove(self, paths: list[Path]) -> None:
         for path in paths:
             await asyncio.to_thread(_remove_files, path)
-            below = f"{path}/"
-            self._tracked = {k: v for k, v in self._tracked.items() if k != path and not str(k).startswith(below)}
+            if path.parent == self._logs_dir:
+                self._pods.pop(path.name, None)
+            elif (pod := self._pods.get(path.parent.parent.name)) is not None:
+                pod.logs.pop((path.parent.name, path.name), None)
             if self.store is not None:
-                self._submit(partial(self.store.forget, path))
+                self._submit(self._namespace(path), partial(self.store.forget, path))
 
-    def _submit(self, call: Callable[[], None]) -> Future[None]:
-        return self._queue.submit(_logging_errors, call)
+    def _submit(self, namespace: str, call: Callable[[], None]) -> Future[None]:
+        return self._queue.submit_for(namespace, partial(_logging_errors, call))
 
-    async def _wait(self, call: Callable[[], None]) -> None:
-        await asyncio.wrap_future(self._submit(call))
+    async def _wait(self, namespace: str, call: Callable[[], None]) -> None:
+        await asyncio.wrap_future(self._submit(namespace, call))
 
 
 def collect_last_lines(config: AgentConfig) -> None:

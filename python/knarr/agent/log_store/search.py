@@ -5,23 +5,26 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
+from collections import Counter
+from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING
 
 from knarr.kits.log_query import LogQuery
 
 from .collector import LogCollector
+from .threads import NamespaceThreads
 
 if TYPE_CHECKING:
-    from knarr._core import LogSearch, LogStore
+    from knarr._core import LogStore
 
 CONTENT_TYPE = "application/x-ndjson"
 SEARCHES_MAX = 128
 """Searches that read stored lines at a time, each with some 8 MiB. One user has fewer, even at several masters."""
 FOLLOWERS_MAX = 256
+NAMESPACE_SEARCHES_MAX = 64
+"""Of both kinds. A node does not know who searches, but a master has authorized that user for the namespace."""
 THREADS = 2
-"""All searches share them, so they never take more of the node's cores."""
+"""The searches in one namespace share one of them. Those in all namespaces or in knarr's own logs have one more."""
 FOLLOW_SECONDS = 0.25
 KEEP_ALIVE_SECONDS = 1.0
 
@@ -33,16 +36,19 @@ class TooManySearches(Exception):
 class LogSearches:
     def __init__(self, collector: LogCollector, node: str) -> None:
         self._collector, self._node = collector, node
-        self._threads = ThreadPoolExecutor(THREADS, "log-search")
+        self._threads = NamespaceThreads(THREADS, "log-search")
         self._reading = asyncio.Semaphore(SEARCHES_MAX)
-        self._open = 0
+        self._open: Counter[str] = Counter()
 
     def search(self, query: LogQuery) -> AsyncIterator[bytes]:
         """Raises TooManySearches."""
-        if self._open >= SEARCHES_MAX + FOLLOWERS_MAX:
+        if self._open.total() >= SEARCHES_MAX + FOLLOWERS_MAX:
             raise TooManySearches("this node has too many log searches")
+        if self._open[query.namespace] >= NAMESPACE_SEARCHES_MAX:
+            where = f"the namespace {query.namespace}" if query.namespace else "all namespaces"
+            raise TooManySearches(f"this node has too many log searches in {where}")
         store = self._collector.store
-        return self._without_store() if store is None else self._records(store, store.search(query.compile()))
+        return self._without_store() if store is None else self._records(store, query)
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
@@ -59,13 +65,19 @@ class LogSearches:
         notice = {"node": self._node, "reason": reason, "message": message, "lines": 0}
         return json.dumps({"notice": notice}, separators=(",", ":")).encode() + b"\n"
 
-    async def _records(self, store: LogStore, search: LogSearch) -> AsyncIterator[bytes]:
-        loop, has_turn, sent_at = asyncio.get_running_loop(), False, time.monotonic()
-        self._open += 1
+    def _steps(self, store: LogStore, query: LogQuery) -> Iterator[tuple[bytes, bool]]:
+        """Records, and whether the search waits for new lines. Each step blocks for a short time."""
+        # The problem is not quoted, because it can name a pod of another namespace.
+        if store.stats()["problem"]:
+            message = "new lines may be missing, because its log store fails; see knarr status"
+            yield self._notice("Failing", message), False
+        yield from iter(store.search(query.compile()).read, None)
+
+    async def _records(self, store: LogStore, query: LogQuery) -> AsyncIterator[bytes]:
+        steps, has_turn, sent_at = self._steps(store, query), False, time.monotonic()
+        step = None
+        self._open[query.namespace] += 1
         try:
-            # The problem is not quoted, because it can name a pod of another namespace.
-            if (await asyncio.to_thread(store.stats))["problem"]:
-                yield self._notice("Failing", "new lines may be missing, because its log store fails; see knarr status")
             while not has_turn:
                 try:
                     async with asyncio.timeout(KEEP_ALIVE_SECONDS):
@@ -73,7 +85,8 @@ class LogSearches:
                 except TimeoutError:
                     yield b"\n"
             while True:
-                reading = loop.run_in_executor(self._threads, search.read)
+                step = self._threads.submit_for(query.namespace, lambda: next(steps, None))
+                reading = asyncio.wrap_future(step)
                 while not (await asyncio.wait((reading,), timeout=KEEP_ALIVE_SECONDS))[0]:
                     yield b"\n"
                 if (result := reading.result()) is None:
@@ -88,6 +101,8 @@ class LogSearches:
                 if is_idle:
                     await asyncio.sleep(FOLLOW_SECONDS)
         finally:
-            self._open -= 1
+            if step is not None:
+                step.cancel()
+            self._open -= {query.namespace: 1}
             if has_turn:
                 self._reading.release()

@@ -14,6 +14,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -41,7 +42,7 @@ SAVE_SECONDS = 5.0
 REJECTION_SHOWN_SECONDS = 60.0
 DEFAULT_TAG: Final = "kubernetes"
 _SPLITS_MAX: Final = 256
-"""Of one rejected batch. That singles out at least 18 bad lines; after that, rejected parts are dropped whole."""
+"""For each namespace in a rejected batch. That singles out at least 18 bad lines; then parts are dropped whole."""
 _STREAM_FIELDS: Final = (
     "knarr.format,knarr.component,kubernetes.host,kubernetes.namespace_name,kubernetes.pod_name,"
     "kubernetes.container_name"
@@ -165,6 +166,9 @@ class Shipper:
             if self._splits_left == _SPLITS_MAX:
                 # If it rejects even a batch without lines, it is set up wrongly, and nothing is dropped.
                 await self._send(export, 0, 0)
+            ends = [0, *accumulate(export.namespace_lines())]
+            if len(ends) > 2 and stop - start == ends[-1]:
+                return await self._deliver_apart(export, ends)
             if stop - start > 1 and self._splits_left:
                 self._splits_left -= 1
                 middle = (start + stop) // 2
@@ -172,6 +176,14 @@ class Shipper:
             rejected, reason = stop - start, str(error)
         if rejected:
             self._rejection = f"it rejects some lines: {reason}", time.monotonic() + REJECTION_SHOWN_SECONDS
+        return rejected
+
+    async def _deliver_apart(self, export: LogExport, ends: list[int]) -> int:
+        """Each namespace by itself, so that none loses lines for the bad ones of another."""
+        rejected = 0
+        for start, stop in pairwise(ends):
+            self._splits_left = _SPLITS_MAX
+            rejected += await self._deliver(export, start, stop)
         return rejected
 
     async def _send(self, export: LogExport, start: int, stop: int) -> int:

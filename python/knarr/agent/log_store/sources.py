@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..pods.podspec import every_container
+
+if TYPE_CHECKING:
+    from knarr._core import LogLabels
 
 _SCHEDULED_JOB = re.compile(r"(.+)-([0-9]{8,9})")
 _LATE_MINUTES_MAX = 366 * 24 * 60
@@ -25,22 +28,36 @@ class LogSource:
     attempt: int = 0
     image: str = ""
     owners: tuple[str, ...] = ()
-    labels: dict[str, str] = field(default_factory=dict)
+    labels: dict[str, str] | LogLabels = field(default_factory=dict)
     component: str = ""
 
 
-def container_source(pod: Mapping[str, Any], name: str, attempt: int) -> LogSource:
-    metadata = pod["metadata"]
-    return LogSource(
-        namespace=metadata["namespace"],
-        pod=metadata["name"],
-        uid=metadata["uid"],
-        container=name,
-        attempt=attempt,
-        image=next((each.get("image", "") for each in every_container(pod) if each["name"] == name), ""),
-        owners=owners(metadata),
-        labels=dict(metadata.get("labels") or {}),
-    )
+class PodSources:
+    """The sources of a pod's containers. What they share is computed once for each version of the pod."""
+
+    def __init__(self) -> None:
+        self._pod: Mapping[str, Any] | None = None
+        self._shared = LogSource()
+        self._images: dict[str, str] = {}
+
+    def get(self, pod: Mapping[str, Any], name: str, attempt: int) -> LogSource:
+        if pod is not self._pod:
+            self._update(pod)
+        return replace(self._shared, container=name, attempt=attempt, image=self._images.get(name, ""))
+
+    def _update(self, pod: Mapping[str, Any]) -> None:
+        from knarr._core import LogLabels
+
+        metadata, shared = pod["metadata"], self._shared
+        if self._pod is None or self._pod["metadata"].get("labels") != metadata.get("labels"):
+            shared = LogSource(
+                namespace=metadata["namespace"],
+                pod=metadata["name"],
+                uid=metadata["uid"],
+                labels=LogLabels(metadata.get("labels") or {}),
+            )
+        self._pod, self._shared = pod, replace(shared, owners=owners(metadata))
+        self._images = {each["name"]: each.get("image", "") for each in every_container(pod)}
 
 
 def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:

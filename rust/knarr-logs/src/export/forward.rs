@@ -44,7 +44,7 @@ fn kubernetes(source: &Source) -> Vec<u8> {
     }
     if !source.labels.is_empty() {
         out.text("labels").map(source.labels.len());
-        for (key, value) in &source.labels {
+        for (key, value) in source.labels.iter() {
             out.text(key).text(value);
         }
     }

@@ -14,7 +14,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 pub use self::otlp::rejected_lines;
-pub use self::victorialogs::{Row, VictoriaLogsQuery};
+pub use self::victorialogs::{Row, Rows, VictoriaLogsQuery};
 use crate::line::{Line, Source};
 use crate::losses::Notice;
 use crate::reader::{Positions, Progress, Reader, Sink};
@@ -24,6 +24,8 @@ use crate::store::Store;
 const BATCH_BYTES: usize = 768 << 10;
 /// What a line needs in a batch beside its text and source.
 const LINE_OVERHEAD_BYTES: usize = 64;
+/// After this much of one namespace, all others can send what they have by then.
+const ROUND_SHARE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Encoding {
@@ -41,6 +43,8 @@ pub struct Export {
     reader: Reader,
     acknowledged: Positions,
     batch: Batch,
+    /// What each namespace has sent in this round of the reader.
+    round_bytes: HashMap<String, usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,14 +60,31 @@ impl Export {
     pub fn new(store: Arc<Store>, encoding: Encoding, saved: Option<&[u8]>) -> serde_json::Result<Export> {
         let acknowledged: Positions = saved.map(serde_json::from_slice).transpose()?.unwrap_or_default();
         let reader = Reader::resume(store.clone(), acknowledged.clone());
-        Ok(Export { store, encoding, reader, acknowledged, batch: Batch::default() })
+        Ok(Export { store, encoding, reader, acknowledged, batch: Batch::default(), round_bytes: HashMap::new() })
     }
 
     /// Reads the next batch. Call `acknowledge` or `rewind` before the one after it.
     pub fn read(&mut self) -> BatchSummary {
         self.batch = Batch { repeats_sources: matches!(self.encoding, Encoding::Forward { .. }), ..Batch::default() };
-        let progress = self.reader.read(&mut self.batch);
+        let mut progress = self.reader.read(&mut self.batch);
+        self.batch.entries.sort_by(|one, other| one.source.namespace.cmp(&other.source.namespace));
+        for entries in self.batch.by_namespace() {
+            let namespace = &entries[0].source.namespace;
+            let bytes = self.round_bytes.entry(namespace.clone()).or_default();
+            *bytes += entries.iter().map(|entry| entry.bytes).sum::<usize>();
+            if *bytes >= ROUND_SHARE_BYTES {
+                self.reader.postpone(namespace);
+            }
+        }
+        if progress == Progress::CaughtUp && self.round_bytes.drain().any(|(_, bytes)| bytes >= ROUND_SHARE_BYTES) {
+            progress = Progress::More;
+        }
         BatchSummary { lines: self.batch.entries.len(), lost: self.batch.lost, progress }
+    }
+
+    /// How many lines each namespace has in the batch, where they follow each other.
+    pub fn namespace_lines(&self) -> Vec<usize> {
+        self.batch.by_namespace().map(<[Entry]>::len).collect()
     }
 
     /// A request with these lines of the batch. `id`: what a Forward receiver acknowledges it with.
@@ -89,6 +110,7 @@ impl Export {
     /// Forgets the batch. Its lines are read again, if the store still has them.
     pub fn rewind(&mut self) {
         self.batch = Batch::default();
+        self.round_bytes.clear();
         self.reader = Reader::resume(self.store.clone(), self.acknowledged.clone());
     }
 
@@ -110,6 +132,12 @@ struct Batch {
     lost: u64,
 }
 
+impl Batch {
+    fn by_namespace(&self) -> impl Iterator<Item = &[Entry]> {
+        self.entries.chunk_by(|one, other| one.source.namespace == other.source.namespace)
+    }
+}
+
 struct Entry {
     source: Arc<Source>,
     number: u64,
@@ -117,6 +145,8 @@ struct Entry {
     line: Line<'static>,
     /// In the batch's `texts`.
     text: Range<usize>,
+    /// What it adds to the encoded batch, about.
+    bytes: usize,
 }
 
 /// A line with its source, and its number there.
@@ -127,17 +157,15 @@ impl Sink for Batch {
         let mut is_first = false;
         let source_bytes = *self.source_bytes.entry(Arc::as_ptr(source).addr()).or_insert_with(|| {
             is_first = true;
-            let labels = source.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            metadata(source).chain(labels).map(|(key, value)| key.len() + value.len() + 4).sum()
+            metadata(source).chain(source.labels.iter()).map(|(key, value)| key.len() + value.len() + 4).sum()
         });
-        self.bytes += line.text.len() + LINE_OVERHEAD_BYTES;
-        if is_first || self.repeats_sources {
-            self.bytes += source_bytes;
-        }
+        let source_bytes = if is_first || self.repeats_sources { source_bytes } else { 0 };
+        let bytes = line.text.len() + LINE_OVERHEAD_BYTES + source_bytes;
+        self.bytes += bytes;
         let start = self.texts.len();
         self.texts.extend_from_slice(line.text);
         let line = Line { time: line.time, stream: line.stream, truncated: line.truncated, text: &[] };
-        self.entries.push(Entry { source: source.clone(), number, line, text: start..self.texts.len() });
+        self.entries.push(Entry { source: source.clone(), number, line, text: start..self.texts.len(), bytes });
     }
 
     fn notice(&mut self, notice: Notice) {

@@ -7,39 +7,34 @@ use std::collections::HashMap;
 use std::fmt::Write;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::time::Instant;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use knarr_value::selector::{Operator, Requirement};
 use knarr_value::time::Timestamp;
+use memchr::memchr;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::as_utf8;
 use super::otlp::{KeyValue, LogRecord, Resource};
-use crate::filter::Filter;
+use crate::filter::{Filter, Scan};
 use crate::line::{Line, NANOS_PER_SECOND, Source, Stream};
-use crate::reader::Sink;
+use crate::reader::{READ_TIME_MAX, Sink};
 use crate::search::Output;
 
 /// The value of `knarr.format`. It also tells these rows from those that others have inserted.
 const FORMAT: &str = "1";
-/// VictoriaLogs silently drops a row of over 2 MiB. A line in base64 has up to 1.4 MiB; these parts come on top.
+/// VictoriaLogs silently drops a row of over 2 MiB. A line in base64 has up to 1.4 MiB; this and the labels come on top.
 const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
-const LABELS_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels"]);
     // All labels again in one field, because VictoriaLogs cannot tell an empty field from a missing one.
-    let mut bytes = 0;
-    let labels = source.labels.iter().take_while(|(key, value)| {
-        bytes += key.len() + value.len() + 6;
-        bytes <= LABELS_BYTES_MAX
-    });
-    let labels: serde_json::Value = labels.map(|(key, value)| (key.as_str(), value.as_str())).collect();
     resource.attributes.extend([
         KeyValue::text("knarr.format", FORMAT),
-        KeyValue::text("knarr.labels", labels.to_string()),
+        KeyValue::text("knarr.labels", json!(source.labels).to_string()),
         KeyValue::text("knarr.owners", json!(source.owners).to_string()),
         KeyValue::number("knarr.attempt", source.attempt.into()),
     ]);
@@ -134,13 +129,15 @@ impl StoredSource {
             owners: serde_json::from_str(&self.owners).unwrap_or_default(),
             labels: serde_json::from_str(&self.labels).unwrap_or_default(),
             component: self.component.clone(),
+            lacks_details: false,
         }
     }
 }
 
 /// A search without its times, which the caller adds to the LogsQL.
+#[derive(Clone)]
 pub struct VictoriaLogsQuery {
-    filter: Filter,
+    filter: Arc<Filter>,
     node: String,
 }
 
@@ -152,7 +149,7 @@ impl VictoriaLogsQuery {
 
     /// `node`: the name of one, or "".
     pub fn new(filter: Filter, node: String) -> VictoriaLogsQuery {
-        VictoriaLogsQuery { filter, node }
+        VictoriaLogsQuery { filter: Arc::new(filter), node }
     }
 
     /// Filters of LogsQL, without pipes. Every text of the user is in a quoted string.
@@ -185,15 +182,50 @@ impl VictoriaLogsQuery {
         filters.join(" ")
     }
 
-    /// Whole lines of a response. None if one of them is not a row.
-    pub fn decode(&self, response: &[u8]) -> Option<Vec<Row>> {
+    /// `response`: whole lines.
+    pub fn decode(&self, response: Vec<u8>) -> Rows {
+        Rows { query: self.clone(), response, offset: 0, scan: Scan::default() }
+    }
+}
+
+/// The rows of a response, some after each short piece of work. The last item is None if a line is not a row.
+pub struct Rows {
+    query: VictoriaLogsQuery,
+    response: Vec<u8>,
+    /// Of the next row.
+    offset: usize,
+    scan: Scan,
+}
+
+impl Iterator for Rows {
+    type Item = Option<Vec<Row>>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let rows = (self.offset < self.response.len()).then(|| self.read_until(Instant::now() + READ_TIME_MAX))?;
+        if rows.is_none() {
+            self.response.clear();
+        }
+        Some(rows)
+    }
+}
+
+impl Rows {
+    pub(crate) fn read_until(&mut self, deadline: Instant) -> Option<Vec<Row>> {
         let (mut rows, mut sources, mut output) = (Vec::new(), HashMap::new(), Output::unlimited());
-        for text in response.split(|&byte| byte == b'\n').filter(|text| !text.is_empty()) {
+        let VictoriaLogsQuery { filter, node } = &self.query;
+        while self.offset < self.response.len() && (rows.is_empty() || Instant::now() < deadline) {
+            let rest = &self.response[self.offset..];
+            let text = &rest[..memchr(b'\n', rest).unwrap_or(rest.len())];
+            let next = self.offset + text.len() + 1;
+            if text.is_empty() {
+                self.offset = next;
+                continue;
+            }
             let row: StoredRow = serde_json::from_slice(text).ok()?;
             let (source, id, is_selected) = &*sources.entry(row.source).or_insert_with_key(|stored: &StoredSource| {
                 let (source, mut id) = (stored.to_source(), DefaultHasher::new());
                 (&source.node, &source.uid, &source.container, source.attempt, &source.component).hash(&mut id);
-                let is_selected = self.filter.selects(&source) && (self.node.is_empty() || self.node == source.node);
+                let is_selected = filter.selects(&source) && (node.is_empty() || *node == source.node);
                 (Arc::new(source), id.finish(), is_selected)
             });
             let time = Timestamp::parse(&row.time).ok()?;
@@ -204,7 +236,11 @@ impl VictoriaLogsQuery {
             };
             let (length, number) = (text.len(), row.number.parse().unwrap_or_default());
             text.push(b'\n');
-            if *is_selected && !self.filter.find(&text).is_empty() {
+            if *is_selected && !filter.scan(&text, &mut self.scan, deadline) {
+                break;
+            }
+            self.offset = next;
+            if !std::mem::take(&mut self.scan).hits.is_empty() {
                 let stream = if row.stream == Stream::Stdout.name() { Stream::Stdout } else { Stream::Stderr };
                 let truncated = !row.truncated.is_empty();
                 output.line(source, number, Line { time, stream, truncated, text: &text[..length] });

@@ -9,7 +9,7 @@ fn a_line_is_found_with_its_source_after_the_files_are_gone() {
     let mut node = Node::new();
     let path = node.start("web");
     let owners = vec!["ReplicaSet/web-1".to_owned(), "Deployment/web".to_owned()];
-    let labels = [("app".to_owned(), "web".to_owned())].into();
+    let labels = [("app", "web")].into_iter().collect();
     let source = Source { owners, labels, image: "web:1".to_owned(), attempt: 2, ..source("web") };
     node.store.track(&path, Format::Container, source, true).unwrap();
     node.write(&path, "stderr F", "hello");
@@ -181,7 +181,7 @@ fn no_line_is_lost_or_stored_twice_across_rotations_and_crashes() {
                     rotations += 1;
                     rotate(&file, rotations);
                 }
-                2..=5 => drop(node.store.collect(|_, _| true)),
+                2..=5 => drop(node.store.turn(&path, Chance::More)),
                 6 => node.restart(),
                 7 => {
                     let segment = node.segments().pop().unwrap();
@@ -255,7 +255,7 @@ fn lines_wait_in_their_file_while_the_store_cannot_be_written() {
     };
     block();
     node.print(&path, ["one", "two"]);
-    assert!(node.store.collect(|_, _| true).1.unwrap_err().to_string().contains("No space left"));
+    assert!(node.store.turn(&path, Chance::More).unwrap_err().to_string().contains("No space left"));
     fs::rename(&aside, &segment).unwrap();
     assert_eq!(node.messages(), ["one", "two"]);
 

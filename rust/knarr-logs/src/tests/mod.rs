@@ -4,6 +4,7 @@
 mod collection;
 mod retention;
 mod search;
+mod shares;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -16,6 +17,7 @@ use knarr_value::time::Timestamp;
 use serde_json::Value;
 
 use crate::line::{NANOS_PER_SECOND, now};
+use crate::tail::Chance;
 use crate::{Filter, Format, Options, Query, Search, Source, Store};
 
 const DAY: i64 = 86_400 * NANOS_PER_SECOND;
@@ -43,9 +45,13 @@ impl Node {
 
     /// Follows the container of a pod in the namespace `shop`, and returns its file.
     fn start(&self, pod: &str) -> PathBuf {
-        let path = self.root.join(pod).join("0.log");
-        fs::create_dir_all(self.root.join(pod)).unwrap();
-        self.store.track(&path, Format::Container, source(pod), true).unwrap();
+        self.track(source(pod))
+    }
+
+    fn track(&self, source: Source) -> PathBuf {
+        let path = self.root.join(&source.pod).join("0.log");
+        fs::create_dir_all(self.root.join(&source.pod)).unwrap();
+        self.store.track(&path, Format::Container, source, true).unwrap();
         path
     }
 
@@ -63,7 +69,9 @@ impl Node {
     }
 
     fn collect(&self) {
-        while self.store.collect(|_, _| true).0 {}
+        for (path, _) in self.store.logs(|_, _| true) {
+            while self.store.turn(&path, Chance::More).unwrap_or(false) {}
+        }
     }
 
     fn remove(&self, path: &Path) {
@@ -142,6 +150,10 @@ fn read(search: &mut Search) -> Vec<Value> {
             break;
         }
     }
+    parse(&bytes)
+}
+
+fn parse(bytes: &[u8]) -> Vec<Value> {
     bytes.split_inclusive(|&byte| byte == b'\n').map(|line| serde_json::from_slice(line).unwrap()).collect()
 }
 

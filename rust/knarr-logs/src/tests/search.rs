@@ -64,7 +64,7 @@ fn a_line_keeps_the_labels_that_its_pod_had_then() {
     let mut node = Node::new();
     let path = node.start("web");
     for track in ["canary", "stable"] {
-        let (labels, owners) = ([("track".to_owned(), track.to_owned())].into(), vec!["Job/web".to_owned()]);
+        let (labels, owners) = ([("track", track)].into_iter().collect(), vec!["Job/web".to_owned()]);
         node.store.track(&path, Format::Container, Source { labels, owners, ..source("web") }, true).unwrap();
         node.print(&path, [track]);
         node.collect();

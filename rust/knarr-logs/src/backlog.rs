@@ -1,0 +1,58 @@
+//! The logs that wait for the collector. Namespaces take turns, and within each, its logs do.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::line::Source;
+
+/// After this long, the next namespace has its turn. It is about the time for one turn of a log that is behind.
+const SLICE: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(crate) struct Backlog {
+    by_namespace: BTreeMap<String, VecDeque<PathBuf>>,
+    queued: HashSet<PathBuf>,
+}
+
+impl Backlog {
+    pub fn is_empty(&self) -> bool {
+        self.by_namespace.is_empty()
+    }
+
+    /// A log that waits already keeps its place.
+    pub fn add(&mut self, logs: Vec<(PathBuf, Arc<Source>)>) {
+        for (path, source) in logs {
+            if self.queued.insert(path.clone()) {
+                self.by_namespace.entry(source.namespace.clone()).or_default().push_back(path);
+            }
+        }
+    }
+
+    /// Gives each namespace one slice. `turn` returns whether the log has more. An error costs only its log's turn.
+    pub fn round(&mut self, mut turn: impl FnMut(&Path) -> io::Result<bool>) -> io::Result<()> {
+        let mut result = Ok(());
+        for queue in self.by_namespace.values_mut() {
+            let began = Instant::now();
+            while let Some(path) = queue.pop_front() {
+                self.queued.remove(&path);
+                match turn(&path) {
+                    Ok(true) => {
+                        self.queued.insert(path.clone());
+                        queue.push_back(path);
+                        break;
+                    }
+                    Ok(false) => {}
+                    Err(error) => result = Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
+                }
+                if began.elapsed() >= SLICE {
+                    break;
+                }
+            }
+        }
+        self.by_namespace.retain(|_, queue| !queue.is_empty());
+        result
+    }
+}

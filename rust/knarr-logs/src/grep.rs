@@ -1,0 +1,91 @@
+//! The pattern of a search, matched in steps of bounded cost.
+//!
+//! At worst, a byte of text costs one step for each state of the pattern: minutes for a large pattern and a line of
+//! 1 MiB. The fast engine cannot be interrupted, so it gets only as much text as [`STEP_COST`] allows. A longer line
+//! goes through a lazy DFA, which can stop at any byte.
+
+use std::ops::Range;
+
+use knarr_value::pattern;
+use regex_automata::hybrid::LazyStateID;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::{self, WhichCaptures};
+use regex_automata::util::{start, syntax};
+
+/// Of a compiled pattern.
+const REGEX_BYTES_MAX: usize = 2 << 20;
+/// Bytes times states: about 30 ms at worst, and usually far below 1 ms.
+const STEP_COST: usize = 4 << 20;
+const NEVER_FAILS: &str = "the DFA has no bytes to quit at, and no limit for clearing its cache";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Grep {
+    regex: Regex,
+    dfa: DFA,
+    /// The most text for one step.
+    pub step_bytes: usize,
+    /// It means the same in a text of many lines.
+    pub fits_blocks: bool,
+}
+
+/// How far a long line has been matched.
+#[derive(Default)]
+pub(crate) struct LineMatch {
+    cache: Option<Box<Cache>>,
+    /// The offset in the line, and the state there.
+    reached: Option<(usize, LazyStateID)>,
+}
+
+impl Grep {
+    pub fn new(text: &str) -> Result<Grep, String> {
+        if let Some(error) = pattern::error(text) {
+            let error = error.trim_start_matches("error parsing regexp: ").replace('\n', "\\n");
+            return Err(format!("invalid pattern: {error}"));
+        }
+        let (regex, dfa) = compile(&pattern::translate(text)).ok_or("invalid pattern: it is too large")?;
+        let clears_flags =
+            text.split("(?").skip(1).any(|rest| rest.trim_start_matches(char::is_alphabetic).starts_with('-'));
+        let fits_blocks = !text.contains("\\A") && !text.contains("\\z") && !clears_flags;
+        Ok(Grep { step_bytes: STEP_COST.div_ceil(dfa.get_nfa().states().len()), regex, dfa, fits_blocks })
+    }
+
+    /// The first match in lines of at most `step_bytes`.
+    pub fn find(&self, lines: &[u8]) -> Option<Range<usize>> {
+        self.regex.find(lines).map(|found| found.range())
+    }
+
+    /// Whether the line matches. None if that takes another step, with the same arguments.
+    pub fn step(&self, line: &[u8], progress: &mut LineMatch) -> Option<bool> {
+        if line.len() <= self.step_bytes {
+            return Some(self.regex.is_match(line));
+        }
+        let cache = progress.cache.get_or_insert_with(|| Box::new(self.dfa.create_cache()));
+        let begin = || (0, self.dfa.start_state(cache, &start::Config::new()).expect(NEVER_FAILS));
+        let (offset, mut state) = progress.reached.take().unwrap_or_else(begin);
+        let end = line.len().min(offset + self.step_bytes);
+        for &byte in &line[offset..end] {
+            state = self.dfa.next_state(cache, state, byte).expect(NEVER_FAILS);
+            if state.is_match() || state.is_dead() {
+                return Some(state.is_match());
+            }
+        }
+        if end < line.len() {
+            progress.reached = Some((end, state));
+            return None;
+        }
+        Some(self.dfa.next_eoi_state(cache, state).expect(NEVER_FAILS).is_match())
+    }
+}
+
+fn compile(pattern: &str) -> Option<(Regex, DFA)> {
+    let parsed = syntax::parse_with(pattern, &syntax::Config::new().multi_line(true).utf8(false)).ok()?;
+    // Groups capture nothing, because each would take memory in each state.
+    let (limit, captures) = (Some(REGEX_BYTES_MAX), WhichCaptures::Implicit);
+    let config = Regex::config().utf8_empty(false).nfa_size_limit(limit).which_captures(captures);
+    let regex = Regex::builder().configure(config).build_from_hir(&parsed).ok()?;
+    let config = thompson::Config::new().utf8(false).nfa_size_limit(limit).which_captures(captures);
+    let nfa = thompson::Compiler::new().configure(config).build_from_hir(&parsed).ok()?;
+    let dfa = DFA::builder().configure(DFA::config().skip_cache_capacity_check(true)).build_from_nfa(nfa).ok()?;
+    Some((regex, dfa))
+}

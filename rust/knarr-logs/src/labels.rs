@@ -1,0 +1,112 @@
+//! The labels of a pod, packed into one text that its containers share.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Of the labels of a line, in JSON. Those with later keys are left out.
+const LABELS_BYTES_MAX: usize = 64 << 10;
+/// Four quotes, a colon and a comma.
+const JSON_BYTES_PER_LABEL: usize = 6;
+
+/// Sorted by key. A clone is cheap.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Labels(Arc<Packed>);
+
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
+struct Packed {
+    text: Box<str>,
+    /// Where each key begins, where its value begins, and where that ends.
+    offsets: Box<[[u32; 3]]>,
+}
+
+impl Labels {
+    pub fn len(&self) -> usize {
+        self.0.offsets.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.offsets.is_empty()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.offsets.iter().map(|offsets| self.entry(offsets))
+    }
+
+    /// Those that are stored with a line.
+    pub fn truncated(&self) -> Labels {
+        if self.0.text.len() + self.len() * JSON_BYTES_PER_LABEL <= LABELS_BYTES_MAX {
+            return self.clone();
+        }
+        let mut bytes = 0;
+        let first = self.iter().take_while(|(key, value)| {
+            bytes += key.len() + value.len() + JSON_BYTES_PER_LABEL;
+            bytes <= LABELS_BYTES_MAX
+        });
+        first.collect()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.0.text.len() + size_of_val(&*self.0.offsets)
+    }
+
+    fn entry(&self, offsets: &[u32; 3]) -> (&str, &str) {
+        let [key, value, end] = offsets.map(|offset| offset as usize);
+        (&self.0.text[key..value], &self.0.text[value..end])
+    }
+}
+
+impl knarr_value::selector::Labels for Labels {
+    fn label(&self, key: &str) -> Option<&str> {
+        let index = self.0.offsets.binary_search_by_key(&key, |offsets| self.entry(offsets).0).ok()?;
+        Some(self.entry(&self.0.offsets[index]).1)
+    }
+}
+
+impl<Text: AsRef<str> + Ord> FromIterator<(Text, Text)> for Labels {
+    fn from_iter<I: IntoIterator<Item = (Text, Text)>>(labels: I) -> Labels {
+        let mut text = String::new();
+        let mut append = |part: &str| {
+            text.push_str(part);
+            u32::try_from(text.len()).expect("an object has far less than 4 GiB")
+        };
+        let sorted = BTreeMap::from_iter(labels);
+        let offsets = sorted.iter().map(|(key, value)| ["", key.as_ref(), value.as_ref()].map(&mut append)).collect();
+        Labels(Arc::new(Packed { text: text.into(), offsets }))
+    }
+}
+
+impl Serialize for Labels {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.iter())
+    }
+}
+
+impl<'de> Deserialize<'de> for Labels {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Labels, D::Error> {
+        BTreeMap::<String, String>::deserialize(deserializer).map(Labels::from_iter)
+    }
+}
+
+/// Gives equal labels that were read from different files the same memory.
+#[derive(Default)]
+pub(crate) struct Interner {
+    known: HashSet<Labels>,
+    /// So many were in use when the others were last removed.
+    used: usize,
+}
+
+impl Interner {
+    pub fn intern(&mut self, labels: Labels) -> Labels {
+        if let Some(known) = self.known.get(&labels) {
+            return known.clone();
+        }
+        if self.known.len() > self.used + self.used / 8 {
+            self.known.retain(|each| Arc::strong_count(&each.0) > 1);
+            self.used = self.known.len();
+        }
+        self.known.insert(labels.clone());
+        labels
+    }
+}
