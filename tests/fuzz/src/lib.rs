@@ -8,6 +8,8 @@
 pub mod cel;
 pub mod dns;
 pub mod json;
+pub mod jsonpath;
+pub mod logs;
 pub mod mutate;
 mod objects;
 pub mod patch;

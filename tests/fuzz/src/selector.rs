@@ -1,16 +1,10 @@
-//! Label and field selectors, quantities and times mean the same after they were written and parsed again. JSONPath,
-//! durations and the formats of names get the same text.
+//! Label and field selectors, quantities and times mean the same after they were written and parsed again. Durations
+//! and the formats of names get the same text.
 
-use std::sync::LazyLock;
-
-use knarr_schema::custom::jsonpath::JsonPath;
 use knarr_value::time::Timestamp;
-use knarr_value::{FieldSelector, LabelSelector, Quantity, Value, duration, formats, json, quantity, value};
+use knarr_value::{FieldSelector, LabelSelector, Quantity, duration, formats, json, quantity, value};
 
 use crate::string_literals;
-
-static POD: LazyLock<Value> =
-    LazyLock::new(|| json::from_slice(include_bytes!("../../../rust/knarr-schema/testdata/pod.json")).unwrap());
 
 pub fn run(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
@@ -33,9 +27,6 @@ pub fn run(data: &[u8]) {
     if let Some(time) = Timestamp::parse(text).ok().filter(Timestamp::is_rfc3339) {
         assert_eq!(Timestamp::parse(&time.rfc3339()).unwrap().seconds, time.seconds);
     }
-    if let Some(path) = JsonPath::parse(text) {
-        path.first(&POD);
-    }
     let _ = duration::parse(text);
     for (_, format) in formats::FORMATS {
         format(text);
@@ -49,7 +40,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
         include_str!("../../../rust/knarr-value/src/formats/tests.rs"),
         include_str!("../../../rust/knarr-value/src/time.rs"),
         include_str!("../../../rust/knarr-value/src/duration.rs"),
-        include_str!("../../../rust/knarr-schema/src/custom/jsonpath.rs"),
     ];
     let selectors = crate::objects::recorded().filter_map(|object| object.path(&["spec", "selector"]));
     tests.into_iter().flat_map(string_literals).chain(selectors.map(json::to_vec)).collect()
