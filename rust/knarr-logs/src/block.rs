@@ -21,6 +21,8 @@ pub(crate) const HEADER_BYTES: usize = 102;
 pub(crate) const TRAILER_BYTES: usize = 4;
 /// No block that is written comes near it: a chunk, and a line of the greatest length for each stream.
 const PART_BYTES_MAX: u32 = 16 << 20;
+/// A million lines a second take nine years to reach it. A higher number is damage, and would make sums overflow.
+pub(crate) const LINE_NUMBER_MAX: u64 = 1 << 48;
 const ZSTD_LEVEL: i32 = 1;
 const STDERR: u8 = 1;
 const TRUNCATED: u8 = 2;
@@ -141,7 +143,7 @@ impl Header {
         if crc32fast::hash(fields) != u32::from_le_bytes(*checksum) {
             return None;
         }
-        let first_line = u64::from_le_bytes(take(rest)?);
+        let first_line = take(rest).map(u64::from_le_bytes).filter(|&number| number <= LINE_NUMBER_MAX)?;
         let mut span = || Some(Span { min: i64::from_le_bytes(take(rest)?), max: i64::from_le_bytes(take(rest)?) });
         let (segment_span, span) = (span()?, span()?);
         let mut cursor = Cursor { time: i64::from_le_bytes(take(rest)?), ..Cursor::default() };

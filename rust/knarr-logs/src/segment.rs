@@ -111,6 +111,9 @@ impl Segment {
             None => return Ok(Loaded::Damaged),
         }
         let Ok(mut preamble) = serde_json::from_slice::<Box<Preamble>>(&bytes) else { return Ok(Loaded::Damaged) };
+        if preamble.first_line > block::LINE_NUMBER_MAX {
+            return Ok(Loaded::Damaged);
+        }
         node.clone_into(&mut Arc::make_mut(&mut preamble.source).node);
         let mut segment = Segment::empty(id, &preamble, (FIXED_BYTES + bytes.len()) as u64);
         let len = file.metadata()?.len();

@@ -90,6 +90,19 @@ fn a_segment_with_a_damaged_preamble_is_reported() {
 }
 
 #[test]
+fn a_block_with_an_impossible_line_number_is_damaged() {
+    let (mut node, segment, mut bytes) = three_blocks();
+    let last = memchr::memmem::rfind(&bytes, crate::block::MAGIC).unwrap();
+    let (fields, checksum) = bytes[last..][..crate::block::HEADER_BYTES].split_last_chunk_mut().unwrap();
+    fields[4..12].copy_from_slice(&(u64::MAX - 1).to_le_bytes());
+    *checksum = crc32fast::hash(fields).to_le_bytes();
+    fs::write(&segment, bytes).unwrap();
+    node.restart();
+    assert!(node.messages() == noise(0..3000));
+    assert_eq!(node.notices(), ["some lines of shop/web/app were lost in a damaged file"]);
+}
+
+#[test]
 fn a_segment_of_a_newer_release_is_left_alone() {
     let (node, segment, _) = three_blocks();
     let mut checksum = crc32fast::Hasher::new_with_initial(2);
