@@ -13,6 +13,7 @@ from knarr.agent.pods import limits
 from knarr.agent.pods.env import ConfigError, Sources, environment
 from knarr.agent.pods.probe_requests import RESPONSE_BYTES_MAX, http_get
 from knarr.agent.pods.probes import Target, run_probe
+from knarr.agent.pods.resources import pod_total
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.runtime._cri import cri_pb2
@@ -176,6 +177,12 @@ async def test_the_files_of_a_namespace_have_a_share(tmp_path) -> None:
     assert "share of this node's files" in (await second.setup())["v"]
     first.release()
     assert await second.setup() == {}
+
+
+def test_a_node_adds_up_only_the_resources_that_it_manages() -> None:
+    container = {"resources": {"limits": {"cpu": "1", "hugepages-2Mi": "2Mi", "example.com/a": "1"}}}
+    total = pod_total({"containers": [container] * 2}, "limits")
+    assert total == {"cpu": 2000, "memory": 0, "ephemeral-storage": 0, "hugepages-2Mi": 4 << 20}
 
 
 def test_short_variables_are_limited_by_their_number() -> None:

@@ -13,9 +13,10 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from knarr.kits.quantity import amount, quantity, whole
-from knarr.pods import Placement, pod_total, qos_class
+from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
+from ..pods.resources import pod_total
 
 MEMORY, PIDS = "memory.available", "pid.available"
 POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"

@@ -11,10 +11,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
-from knarr.pods import pod_total
 
 from ..host.cgroups import Cgroups, class_path, missing_controller, root_path
-from ..pods.resources import SHARES_MIN, qos_class, shares
+from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
 
 SYNC_SECONDS = 10.0

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from knarr.kits.quantity import amount, milli, whole
-from knarr.pods import Placement, host_ports, pod_total
+from knarr.pods import Placement, host_ports
 
 from .observed import Rejection
+from .resources import RESOURCES, pod_total
 from .security import sysctls
 
 OS_LABEL = "kubernetes.io/os"
@@ -30,9 +31,6 @@ SAFE_SYSCTLS = (
     "net.ipv4.tcp_rmem",
     "net.ipv4.tcp_wmem",
 )
-
-
-RESOURCES = ("cpu", "memory", "ephemeral-storage")
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,8 @@ from .podspec import every_container, referenced
 
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
+INIT_CONTAINERS_MAX = 100
+"""They run in turn, and the whole status is computed after each."""
 VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
@@ -26,6 +28,7 @@ class PodSize:
         sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
         counts = (
             ("containers", len(containers), CONTAINERS_MAX),
+            ("init containers", len(pod["spec"].get("initContainers") or ()), INIT_CONTAINERS_MAX),
             ("volumes", len(volumes), VOLUMES_MAX),
             ("volume mounts", len(mounts), MOUNTS_MAX),
             ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in referenced(pod)), REFERENCES_MAX),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from fractions import Fraction
+from itertools import islice
 from typing import Any
 
 from knarr import pods
@@ -23,11 +24,28 @@ GUARANTEED_OOM_SCORE = -997
 BESTEFFORT_OOM_SCORE = 1000
 SYSTEM_CRITICAL_PRIORITY = 2_000_000_000
 NODE_CRITICAL = "system-node-critical"
+RESOURCES = ("cpu", "memory", "ephemeral-storage")
+HUGE_PAGE_SIZES_MAX = 8
 
 
 def is_sidecar(container: Mapping[str, Any]) -> bool:
     """Whether it is a restartable init container (a sidecar)."""
     return container.get("restartPolicy") == "Always"
+
+
+def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
+    """The pod's "requests" or "limits" of the resources that a node manages. It may name any number of others."""
+
+    def managed(amounts: Mapping[str, Any]) -> dict[str, Any]:
+        pages = (name for name, value in amounts.items() if name.startswith("hugepages-") and value != "0")
+        return {name: amounts[name] for name in (*RESOURCES, *islice(pages, HUGE_PAGE_SIZES_MAX)) if name in amounts}
+
+    def reduced(owner: Mapping[str, Any]) -> dict[str, Any]:
+        amounts = managed((owner.get("resources") or {}).get(which) or {})
+        return {"restartPolicy": owner.get("restartPolicy"), "resources": {which: amounts}}
+
+    containers = {field: list(map(reduced, spec.get(field) or ())) for field in ("containers", "initContainers")}
+    return pods.pod_total({**reduced(spec), **containers, "overhead": managed(spec.get("overhead") or {})}, which)
 
 
 def qos_class(pod: Mapping[str, Any]) -> str:
@@ -81,17 +99,17 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
     def limited(name: str) -> bool:
         return bool(_amount(spec, "limits", name)) or all(_amount(c, "limits", name) for c in members)
 
-    limits = pods.pod_total(spec, "limits")
+    limits = pod_total(spec, "limits")
     # An overhead does not lift a BestEffort pod above the others of its class.
-    request = 0 if qos_class(pod) == "BestEffort" else pods.pod_total(spec, "requests")["cpu"]
+    request = 0 if qos_class(pod) == "BestEffort" else pod_total(spec, "requests")["cpu"]
     return _limits(request, limits["cpu"] if limited("cpu") else 0, limits["memory"] if limited("memory") else 0)
 
 
 def sandbox_limits(pod: Mapping[str, Any]) -> Limits:
     """The sum of what the containers have, without the overhead. Runtimes such as Kata size a virtual machine by it."""
     spec = {key: value for key, value in pod["spec"].items() if key != "overhead"}
-    limits = pods.pod_total(spec, "limits")
-    return _limits(pods.pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
+    limits = pod_total(spec, "limits")
+    return _limits(pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
 
 
 def overhead_limits(pod: Mapping[str, Any]) -> Limits:
@@ -135,4 +153,4 @@ def _memory_share(spec: Mapping[str, Any]) -> int:
     if not request:
         return 0
     containers = {field: spec.get(field) or [] for field in ("containers", "initContainers")}
-    return (request - pods.pod_total(containers, "requests")["memory"]) // sum(map(len, containers.values()))
+    return (request - pod_total(containers, "requests")["memory"]) // sum(map(len, containers.values()))

@@ -37,6 +37,8 @@ from .status import OWNED, pod_status
 log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
+BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
+"""A decision looks at all containers. While more actions than this run, one decision serves several of their ends."""
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
@@ -186,6 +188,8 @@ class PodWorker(PodActions):
                 if not self._doing:
                     self._end_operation()
                 await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
+                if len(self._doing) > BATCH_ACTIONS:
+                    await asyncio.sleep(len(self._doing) * BATCH_SECONDS_PER_ACTION)
             self._end_operation()
         except Exception as failure:
             self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")

@@ -459,7 +459,7 @@ def container_config(spec: ContainerSpec) -> Any:
         command=spec.command,
         args=spec.args,
         working_dir=spec.working_dir,
-        envs=[pb.KeyValue(key=k, value=v) for k, v in spec.env],
+        envs=({"key": k, "value": v} for k, v in spec.env),  # a message of its own would take 1 KB for each
         mounts=[
             pb.Mount(
                 container_path=m.container_path,
