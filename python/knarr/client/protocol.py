@@ -21,8 +21,13 @@ Params = Mapping[str, str]
 
 
 @lru_cache(maxsize=4096)  # cached, because a program uses the same few namespaces and names again and again
-def _quoted(name: str) -> str:
+def _cached_quote(name: str) -> str:
     return quote(name, safe="")
+
+
+def _quoted(name: str) -> str:
+    """No object has a longer name than 253 characters, but a reference to one may have a megabyte."""
+    return _cached_quote(name) if len(name) <= 253 else quote(name, safe="")
 
 
 @dataclass(frozen=True, slots=True)

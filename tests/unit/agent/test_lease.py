@@ -31,6 +31,10 @@ async def test_the_lease_is_renewed_beside_a_blocked_loop_until_the_grace_period
         eventually(lambda: len(caplog.records) > warnings + 2)
         assert calls.await_count == renewals
         await until(lambda: calls.await_count > renewals)
+        async with heartbeat.exclusively():  # as while the agent looks for a copy of its host
+            renewals = calls.await_count
+            await asyncio.sleep(0.1)
+            assert calls.await_count == renewals
     finally:
         task.cancel()
         await asyncio.wait((task,))
