@@ -1257,9 +1257,6 @@ class VictoriaLogsQuery:
 
     @property
     def fields(self) -> str: ...
-    def decode(self, response: bytes) -> list[tuple[int, int, int, bytes]]:
-        """Time, source, number and record of each row. Raises ValueError."""
-
     def decode_in_steps(self, response: bytes) -> VictoriaLogsRows: ...
 
 @final

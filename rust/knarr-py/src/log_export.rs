@@ -84,14 +84,6 @@ impl VictoriaLogsQuery {
         export::VictoriaLogsQuery::FIELDS
     }
 
-    fn decode<'py>(&self, py: Python<'py>, response: &[u8]) -> PyResult<Vec<Row<'py>>> {
-        let (steps, mut rows) = (self.decode_in_steps(response), Vec::new());
-        while let Some(more) = steps.__next__(py)? {
-            rows.extend(more);
-        }
-        Ok(rows)
-    }
-
     fn decode_in_steps(&self, response: &[u8]) -> VictoriaLogsRows {
         VictoriaLogsRows(Mutex::new(self.0.decode(response.to_vec())))
     }

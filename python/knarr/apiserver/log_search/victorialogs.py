@@ -134,7 +134,9 @@ class _Client:
         async with aclosing(self._response(f"{text} | fields {self._query.fields}")) as chunks:
             async for chunk in chunks:
                 try:
-                    rows += self._query.decode(chunk)
+                    for more in self._query.decode_in_steps(chunk):
+                        rows += more
+                        await asyncio.sleep(0)  # a pattern can take minutes, and other searches share this loop
                 except ValueError:
                     raise StoreError("its response was cut off or invalid") from None
                 size += len(chunk)
