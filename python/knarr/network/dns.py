@@ -107,6 +107,10 @@ class ClusterDns:
         if "UP" not in link.get("flags", ()):
             ip("link", "set", LINK, "up")
 
+    def set_clients(self, namespaces: dict[str, str]) -> None:
+        """The namespaces of this node's pods, by address. Each has a share of the server."""
+        self._server.set_clients(namespaces)
+
     def put(self, service: Service, backends: Backends) -> None:
         if service.external_name:
             self._server.put_external(service.namespace, service.name, service.external_name)

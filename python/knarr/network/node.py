@@ -134,6 +134,7 @@ class NodeNetwork:
     async def secure_pod(self, uid: str, new: bool = False) -> None:
         """Wait until the policies for the pod's running sandbox are in force. new: it has had no container yet. Raises
         NetworkError."""
+        self._update_dns_clients()
         await self._enforcer.secure_pod(uid, new)
 
     def check_host_ports(self) -> None:
@@ -158,7 +159,15 @@ class NodeNetwork:
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
         await self._proxy.synced.wait()  # before that, it would deny that existing Services exist
-        await reconcile(lambda: asyncio.to_thread(server.configure, self._pod_cidrs()), dns.HINT)
+        await reconcile(partial(self._configure_dns, server), dns.HINT)
+
+    async def _configure_dns(self, server: dns.ClusterDns) -> None:
+        self._update_dns_clients()
+        await asyncio.to_thread(server.configure, self._pod_cidrs())
+
+    def _update_dns_clients(self) -> None:
+        if self._dns is not None:
+            self._dns.set_clients({each.address: each.pod["metadata"]["namespace"] for each in self._local.pods()})
 
     async def _repair_masquerading(self) -> None:
         if cidrs := self._pod_cidrs():

@@ -5,10 +5,12 @@ from __future__ import annotations
 
 import socket
 from contextlib import ExitStack, suppress
+from unittest.mock import Mock
 
 import pytest
 from clusters import free_port
 from knarr import _core
+from knarr.network.node import LocalPod, NetworkConfig, NodeNetwork
 
 HOST, QUIET = "127.0.0.1", "127.0.0.2"
 NOISY = [f"127.0.1.{number}" for number in range(1, 41)]
@@ -64,3 +66,25 @@ def test_idle_connections_of_one_namespace_leave_room_for_another(connect):
 
     assert not all(is_served(address) for address in NOISY * 15)
     assert is_served(QUIET)
+
+
+async def test_the_server_learns_the_namespaces_of_pods_before_a_container_starts(tmp_path, monkeypatch):
+    monkeypatch.setattr(_core, "Dns", Mock())
+    config = NetworkConfig(
+        node_name="a",
+        cluster_cidr="10.244.0.0/16",
+        bridge="knarr0",
+        own_network=True,
+        pod_routing="direct",
+        cluster_domain="local",
+        resolv_conf=tmp_path,
+        cni_dir=tmp_path,
+        cni_bin_dirs=(),
+        dns_address="10.96.0.10",
+    )
+    pods = [
+        LocalPod({"metadata": {"namespace": "shop", "uid": uid}, "spec": {"hostNetwork": uid == "host"}}, uid, (ip,))
+        for uid, ip in (("web", "10.244.0.2"), ("host", "192.0.2.1"))
+    ]
+    await NodeNetwork(config, Mock(), record=Mock(), pod_cidrs=tuple, pods=lambda: pods).secure_pod("host")
+    _core.Dns.return_value.set_clients.assert_called_once_with({"10.244.0.2": "shop"})
