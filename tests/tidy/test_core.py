@@ -17,6 +17,7 @@ IMPORTERS = {
     "agent/log_store/collector.py": "the log store",
     "agent/log_store/search.py": "its searches",
     "agent/log_store/shipping.py": "encoded batches of the log store",
+    "agent/log_store/sources.py": "labels that the containers of a pod share",
     "agent/log_store/shipping_transports.py": "the responses of OTLP",
     "agent/runtime/docker/streams.py": "SPDY, for streams that a CRI runtime would serve",
     "agent/server/dispatch.py": "the node's HTTPS server",
