@@ -950,7 +950,7 @@ class View:
 class Counts:
     """How many objects of one controller are in the same group, without reading each of them."""
 
-    def of(self, uid: str, selector: dict[str, Any] | None) -> list[Any]:
+    def of(self, uid: str, selector: dict[str, Any] | None, namespace: str | None = None) -> list[Any]:
         """The objects whose labels match a LabelSelector; None matches nothing."""
 
 @final

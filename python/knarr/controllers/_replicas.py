@@ -154,7 +154,7 @@ class Replicas:
         if found.deleted is None and (claims := self._claims(views, found, selector)):
             return Plan(claims)  # the counts depend on them, and their changes wake the key again
         work = _Work(self.resource, views, plan, found, selector, now)
-        active = [alike for alike in views.counts(Alike).of(found.uid, selector) if _active(alike)]
+        active = [alike for alike in views.counts(Alike).of(found.uid, selector, found.namespace) if _active(alike)]
         if found.deleted is None:
             _manage(work, sum(alike.number for alike in active))
         _status(work, active)
@@ -211,11 +211,8 @@ def _manage(work: _Work, active: int) -> None:
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
         owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _active(pod)]
-        # The counts include pods of other namespaces that name this owner, until the garbage collector removes them.
-        own = beside(found, owned)
-        surplus = max(-missing - (len(owned) - len(own)), 0)
-        ranked = rank(own, _related(work.views, found), work.now, found.min_ready or 0)
-        for pod in ranked[: min(surplus, _BURST)]:
+        ranked = rank(beside(found, owned), _related(work.views, found), work.now, found.min_ready or 0)
+        for pod in ranked[: min(-missing, _BURST)]:
             done = Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}")
             failed = Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning")
             plan.writes.append(
@@ -297,7 +294,7 @@ def _available(work: _Work, ready: int) -> int:
     min_ready = work.found.min_ready or 0
     if not min_ready:
         return ready
-    groups = [group for group in work.views.counts(ReadySince).of(work.found.uid, work.selector) if _active(group)]
+    groups = filter(_active, work.views.counts(ReadySince).of(work.found.uid, work.selector, work.found.namespace))
     waits = [(available_in(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups]
     later = [wait for wait, _ in waits if wait]
     if later:

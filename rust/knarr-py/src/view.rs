@@ -189,17 +189,20 @@ struct Counts {
 #[pymethods]
 impl Counts {
     /// The objects of a controller, as groups; selector: only those whose labels match a LabelSelector.
+    #[pyo3(signature = (uid, selector, namespace = None))]
     fn of<'py>(
         &self,
         py: Python<'py>,
         uid: &str,
         selector: Option<&Bound<'py, PyDict>>,
+        namespace: Option<&str>,
     ) -> PyResult<Bound<'py, PyList>> {
         let selector = parse_selector(selector, Selector::of_label_selector)?;
         let view = lock(&self.view);
         let rows = PyList::empty(py);
         for group in view.groups(self.number, &Uid::new(uid)) {
-            if !selector.matches(view.pool().labels(group.labels)) {
+            let is_foreign = namespace.is_some_and(|name| view.pool().text(group.namespace) != name.as_bytes());
+            if is_foreign || !selector.matches(view.pool().labels(group.labels)) {
                 continue;
             }
             let mut values = vec![group.count.into_pyobject(py)?.into_any()];

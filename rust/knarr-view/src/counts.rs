@@ -21,7 +21,7 @@ type Map<K, V> = HashMap<K, V, FixedState>;
 /// One way of counting.
 #[derive(Debug)]
 pub(crate) struct Counts {
-    /// The common values of a group: the labels, then the requested fields.
+    /// The common values of a group after its namespace: the labels, then the requested fields.
     slots: Box<[usize]>,
     of: Map<Uid, Map<Box<[Atom]>, u32>>,
 }
@@ -30,6 +30,8 @@ pub(crate) struct Counts {
 #[derive(Debug, Clone, Copy)]
 pub struct Group<'v> {
     pub count: u32,
+    /// An object of any namespace can name the controller's uid.
+    pub namespace: Atom,
     pub labels: Atom,
     pub fields: &'v [Atom],
 }
@@ -53,9 +55,13 @@ impl Counts {
         same.contains(&OWNERS) && self.slots.iter().all(|slot| same.contains(slot))
     }
 
+    fn group_of(&self, record: &Record) -> Box<[Atom]> {
+        std::iter::once(record.namespace).chain(self.slots.iter().map(|&slot| record.slots[slot])).collect()
+    }
+
     pub fn enter(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
-        let group: Box<[Atom]> = self.slots.iter().map(|&slot| record.slots[slot]).collect();
+        let group = self.group_of(record);
         if !self.of.contains_key(controller) {
             self.of.insert(controller.clone(), Map::default());
         }
@@ -66,7 +72,7 @@ impl Counts {
 
     pub fn leave(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
-        let group: Box<[Atom]> = self.slots.iter().map(|&slot| record.slots[slot]).collect();
+        let group = self.group_of(record);
         let Some(groups) = self.of.get_mut(controller) else { return };
         if let Some(count) = groups.get_mut(&group) {
             *count -= 1;
@@ -81,6 +87,6 @@ impl Counts {
 
     pub fn groups(&self, controller: &Uid) -> impl Iterator<Item = Group<'_>> {
         let groups = self.of.get(controller).into_iter().flatten();
-        groups.map(|(atoms, &count)| Group { count, labels: atoms[0], fields: &atoms[1..] })
+        groups.map(|(atoms, &count)| Group { count, namespace: atoms[0], labels: atoms[1], fields: &atoms[2..] })
     }
 }

@@ -19,7 +19,7 @@ impl Atom {
     }
 }
 
-/// Labels in the order of their JSON text.
+/// Labels, sorted by key.
 pub type Labels = [(Box<str>, Box<str>)];
 
 /// One entry of metadata.ownerReferences.
@@ -159,7 +159,7 @@ impl Pool {
 
 /// Pairs of a JSON object of strings.
 pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
-    let mut pairs = Vec::new();
+    let mut pairs: Vec<(Box<str>, Box<str>)> = Vec::new();
     let outcome = Cursor::new(text).members(|key, at| {
         let range = at.skip()?;
         pairs.push((unescape(key).into(), text_of(&text[range]).into()));
@@ -168,6 +168,7 @@ pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
     if outcome.is_err() {
         pairs.clear();
     }
+    pairs.sort_unstable();
     pairs.into_boxed_slice()
 }
 

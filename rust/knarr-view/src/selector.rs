@@ -75,7 +75,7 @@ impl Selector {
     }
 
     pub fn matches(&self, labels: &Labels) -> bool {
-        let get = |name: &str| labels.iter().find(|(key, _)| **key == *name).map(|(_, value)| &**value);
+        let get = |name: &str| labels.binary_search_by(|(key, _)| str::cmp(key, name)).ok().map(|at| &*labels[at].1);
         self.requirements.iter().all(|requirement| match requirement {
             Requirement::Equals(key, value) => get(key) == Some(value),
             Requirement::In(key, values) => get(key).is_some_and(|found| values.iter().any(|v| **v == *found)),
@@ -108,6 +108,7 @@ mod tests {
     fn matches_as_kubernetes_does() {
         check("{}", "{}", true);
         check("", "{}", false);
+        check(r#"{"matchLabels":{"a":"1","c":"3"}}"#, r#"{"c":"3","b":"2","a":"1"}"#, true);
         check(r#"{"matchLabels":{"a":"1"}}"#, r#"{"a":"1","b":"2"}"#, true);
         check(r#"{"matchLabels":{"a":"1"}}"#, r#"{"a":"2"}"#, false);
         let expression = |op: &str, values: &str| {

@@ -75,11 +75,13 @@ fn check(view: &View, model: &BTreeMap<(String, String), Plain>) {
         assert_eq!(names(view.strays(&uid, &x)), want(&|p| owns(p) && p.app != "x"));
         let mut counted = BTreeMap::new();
         for plain in model.values().filter(|p| owns(p)) {
-            *counted.entry((plain.app.clone(), plain.node.clone().unwrap_or_default())).or_insert(0) += 1;
+            let group = (plain.namespace.clone(), plain.app.clone(), plain.node.clone().unwrap_or_default());
+            *counted.entry(group).or_insert(0) += 1;
         }
         let text = |atom| String::from_utf8_lossy(view.pool().text(atom)).replace('"', "");
-        let groups =
-            view.groups(0, &uid).map(|g| ((view.pool().labels(g.labels)[0].1.to_string(), text(g.fields[0])), g.count));
+        let groups = view
+            .groups(0, &uid)
+            .map(|g| ((text(g.namespace), view.pool().labels(g.labels)[0].1.to_string(), text(g.fields[0])), g.count));
         assert_eq!(groups.collect::<BTreeMap<_, _>>(), counted);
     }
     for namespace in ["a", "b", ""] {

@@ -72,4 +72,4 @@ def test_an_object_in_another_namespace_that_names_the_owner_changes_nothing(
     settle(w)
     reference = controller_reference(resource, "web", owner["metadata"]["uid"])
     w.put(dependents, dependent(dependents, "b", ownerReferences=[reference], labels=labels))
-    assert [write for write in w.plan(name, "a/web").writes if write.subresource != "status"] == []
+    assert w.plan(name, "a/web").writes == []

@@ -117,7 +117,7 @@ class Lens(Protocol[R]):
 class Counts(Protocol[R]):
     """How many objects of one controller are in the same group (knarr._core.Counts)."""
 
-    def of(self, uid: str, selector: dict[str, Any] | None) -> list[R]: ...
+    def of(self, uid: str, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]: ...
 
 
 class Identity(NamedTuple):
