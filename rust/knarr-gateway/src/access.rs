@@ -4,24 +4,6 @@ use knarr_authz::{Attributes, Authorizer, Decision, Target, forbidden_message};
 use knarr_base::User;
 use knarr_machinery::{Request, Resource, Status};
 
-use crate::audit::{self, Verdict};
-use crate::gateway::Gateway;
-use crate::request_info::RequestInfo;
-
-impl Gateway {
-    /// A WebSocket begins with GET, but the verb `get` alone must not open a shell. Errors: 403 without `create`.
-    /// Source: Kubernetes 1.37, `pkg/registry/core/pod/rest/authorize.go`.
-    pub(crate) async fn authorize_session(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), Status> {
-        let attributes = Attributes { verb: "create", ..info.attributes() };
-        if !matches!(attributes.target, Target::Resource { subresource: "exec" | "attach" | "portforward", .. }) {
-            return Ok(());
-        }
-        self.decide(|| self.authorize(user, &attributes)).await.inspect_err(|_| {
-            audit::with(|trail| trail.authorized(user, &attributes, Verdict::Forbid));
-        })
-    }
-}
-
 /// Errors: 403 with Kubernetes' message.
 pub fn require(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
     let Decision::Denied(reason) = authorizer.authorize(user, attributes) else { return Ok(()) };

@@ -51,6 +51,7 @@ pub mod request_info;
 mod review;
 mod route;
 mod serve;
+mod session_access;
 mod severable;
 mod shares;
 mod signing_requests;

@@ -8,9 +8,8 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::KeySpace;
 
-use crate::live_bytes::namespace_of;
+use crate::live_bytes::{EVENTS, namespace_of};
 use crate::machinery::Machinery;
-use crate::quota::EVENTS;
 use crate::registry::KindEntry;
 use crate::write::commit::{Extra, Reads};
 

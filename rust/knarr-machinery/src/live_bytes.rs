@@ -7,7 +7,9 @@ use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, live_bytes};
 use parking_lot::Mutex;
 
-use crate::quota::{EVENTS, EVENTS_END};
+/// The keys of Events, in both of their groups.
+pub(crate) const EVENTS: &[u8] = b"core/events/";
+pub(crate) const EVENTS_END: &[u8] = b"core/events0";
 
 /// From `GROUP/PLURAL/NAMESPACE/NAME`. Empty if the object has no namespace, or the record is no object.
 pub(crate) fn namespace_of(key: &[u8]) -> &[u8] {

@@ -8,9 +8,6 @@ use knarr_store::Store;
 
 use crate::live_bytes::LiveBytes;
 
-/// The keys of Events, in both of their groups.
-pub(crate) const EVENTS: &[u8] = b"core/events/";
-pub(crate) const EVENTS_END: &[u8] = b"core/events0";
 /// The smallest step of the reserve. It exceeds the largest object, by which the last ordinary write may overshoot.
 const STEP_BYTES_MIN: usize = 4 << 20;
 /// The quota and its use, in bytes.

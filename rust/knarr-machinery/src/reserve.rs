@@ -25,9 +25,9 @@ use knarr_base::{Revision, User};
 use knarr_store::{Bounds, KeySpace, Op, Record, live_bytes};
 use knarr_value::{Value, stored};
 
-use crate::live_bytes::{LiveBytes, namespace_of};
+use crate::live_bytes::{EVENTS, EVENTS_END, LiveBytes, namespace_of};
 use crate::machinery::Machinery;
-use crate::quota::{EVENTS, EVENTS_END, Pending, QuotaUsage, step};
+use crate::quota::{Pending, QuotaUsage, step};
 use crate::status::Status;
 
 /// The most that one write takes from the reserve: enough for a status with its managedFields.

@@ -29,7 +29,10 @@ pub fn fits_ever(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
         && requests.scalar.iter().all(|(name, request)| *request <= nodes.scalar_of(at, name).0)
 }
 
-/// All insufficient resources, in kube-scheduler's order.
+/// A pod can request 100,000 resources, and the reasons are collected for every node.
+const REASONS_MAX: usize = 64;
+
+/// The first insufficient resources, in kube-scheduler's order.
 pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
     let (i, requests) = (at.index(), &demands.requests);
     let mut found = Vec::new();
@@ -46,6 +49,9 @@ pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
         }
     }
     for (name, request) in &requests.scalar {
+        if found.len() == REASONS_MAX {
+            break;
+        }
         let (total, used) = nodes.scalar_of(at, name);
         if *request > total.saturating_sub(used) {
             found.push(Reason::Insufficient(name.clone()));

@@ -1,0 +1,23 @@
+//! The second authorization of exec, attach and port-forward.
+
+use knarr_authz::{Attributes, Target};
+use knarr_base::User;
+use knarr_machinery::Status;
+
+use crate::audit::{self, Verdict};
+use crate::gateway::Gateway;
+use crate::request_info::RequestInfo;
+
+impl Gateway {
+    /// A WebSocket begins with GET, but the verb `get` alone must not open a shell. Errors: 403 without `create`.
+    /// Source: Kubernetes 1.37, `pkg/registry/core/pod/rest/authorize.go`.
+    pub(crate) async fn authorize_session(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), Status> {
+        let attributes = Attributes { verb: "create", ..info.attributes() };
+        if !matches!(attributes.target, Target::Resource { subresource: "exec" | "attach" | "portforward", .. }) {
+            return Ok(());
+        }
+        self.decide(|| self.authorize(user, &attributes)).await.inspect_err(|_| {
+            audit::with(|trail| trail.authorized(user, &attributes, Verdict::Forbid));
+        })
+    }
+}
