@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_machinery::Status;
 
-use crate::clients::Counts;
 use crate::flow::FlowLimits;
 use crate::shares::{Pool, Units};
 
@@ -25,6 +24,22 @@ const SLICE_NANOSECONDS: u64 = 1_000_000;
 const SLOW_STEP: Duration = Duration::from_millis(10);
 /// For this time, the user's further requests count as expensive.
 const SLOW_SECONDS: u64 = 30;
+
+/// What a client or a user has open.
+#[derive(Default)]
+pub struct Counts {
+    pub connections: AtomicUsize,
+    pub streams: AtomicUsize,
+    /// Those that are both.
+    pub proxied: AtomicUsize,
+}
+
+impl Counts {
+    pub fn with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
+        let (connections, streams) = (connections as usize, streams as usize);
+        [(&self.connections, connections), (&self.streams, streams), (&self.proxied, connections.min(streams))]
+    }
+}
 
 pub struct Account {
     /// The sums of its clients.

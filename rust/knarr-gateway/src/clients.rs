@@ -18,8 +18,8 @@ use knarr_machinery::Status;
 use knarr_store::{KeySpace, Store};
 use parking_lot::Mutex;
 
-use crate::account::Account;
-use crate::connections;
+use crate::account::{Account, Counts};
+use crate::file_limit::{connection_capacity, files_max};
 use crate::flow::FlowLimits;
 use crate::query::Query;
 use crate::shares::{make_room, share_holder};
@@ -35,22 +35,6 @@ const STREAMS_PER_NODE: usize = 200;
 /// A stream to a node or pod has larger buffers than a watch. A user gets this part of a client's streams for them.
 const PROXIED_DIVISOR: usize = 10;
 const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
-
-/// What a client or a user has open.
-#[derive(Default)]
-pub struct Counts {
-    connections: AtomicUsize,
-    streams: AtomicUsize,
-    /// Those that are both.
-    proxied: AtomicUsize,
-}
-
-impl Counts {
-    fn with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
-        let (connections, streams) = (connections as usize, streams as usize);
-        [(&self.connections, connections), (&self.streams, streams), (&self.proxied, connections.min(streams))]
-    }
-}
 
 pub struct Client {
     pub account: Arc<Account>,
@@ -92,17 +76,6 @@ pub struct Clients {
     store: Arc<dyn Store>,
     /// The number of Nodes, and when they were counted.
     nodes: Mutex<Option<(usize, Instant)>>,
-}
-
-/// The number of files that this process may open now.
-pub fn files_max() -> usize {
-    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
-    // SAFETY: the pointer is to a live rlimit, which getrlimit(2) only writes.
-    #[allow(unsafe_code)]
-    unsafe {
-        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
-    }
-    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
 }
 
 /// The part of an address that identifies a host. With IPv6, a host can use all addresses of its /64.
@@ -218,7 +191,7 @@ impl Clients {
         let mut counted = self.nodes.lock();
         counted.take_if(|(_, at)| at.elapsed() > NODES_COUNTED_EVERY);
         let (nodes, _) = *counted.get_or_insert_with(|| (count(), Instant::now()));
-        let connections = (connections + nodes * CONNECTIONS_PER_NODE).min(connections::capacity() / 2);
+        let connections = (connections + nodes * CONNECTIONS_PER_NODE).min(connection_capacity() / 2);
         [connections, streams + nodes * STREAMS_PER_NODE, proxied + nodes * STREAMS_PER_NODE]
     }
 

@@ -13,13 +13,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::clients::{Usage, files_max, host};
-use crate::listen::Peer;
-use crate::reply::Reply;
+use crate::clients::{Usage, host};
 use crate::severable::Tether;
 
-/// A cluster of 130,000 nodes with three masters, twice over.
-const CONNECTIONS_MAX: usize = 100_000;
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
 /// Further anonymous connections of all addresses that may stay open. Each can buffer 128 KiB of headers.
@@ -33,29 +29,12 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Connections of users that are checked for an idle one, for each new connection.
 const IDLE_SEARCH_MAX: usize = 256;
 
-/// The number of connections to accept. The other files are for the store, webhooks and streams to nodes.
-pub fn capacity() -> usize {
-    let files = files_max();
-    (files - files / 6).saturating_sub(32).clamp(1, CONNECTIONS_MAX)
-}
-
 /// What a stream holds until it ends.
 #[derive(Default)]
 pub struct StreamGuard {
     pub usage: Option<Usage>,
     pub busy: Option<Busy>,
     pub trail: Option<Arc<crate::audit::Trail>>,
-}
-
-/// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
-pub fn hold(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
-    match (usage, peer) {
-        (None, _) => {}
-        (Some(usage), Some(peer)) if reply.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
-            peer.connection.upgraded_usage.lock().push(usage);
-        }
-        (usage, _) => reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() }),
-    }
 }
 
 /// The order in which connections are closed.
@@ -184,7 +163,7 @@ pub struct Connection {
     task: OnceLock<AbortHandle>,
     /// Set by the first authenticated request. It counts the connection for a client that has limits.
     owner: OnceLock<Option<Usage>>,
-    upgraded_usage: Mutex<Vec<Usage>>,
+    pub(crate) upgraded_usage: Mutex<Vec<Usage>>,
     pub(crate) tether: Arc<Tether>,
 }
 
@@ -282,7 +261,7 @@ mod tests {
         let insert = |opened| all.insert(&mut all.0.lock(), [10, 0, 0, 1].into(), opened);
         let old: Vec<_> = (0..6).map(|_| insert(long_ago)).collect();
         let young: Vec<_> = (0..SURPLUS_MAX + 10).map(|_| insert(Instant::now() + 100 * SURPLUS_GRACE)).collect();
-        admit(&all, 1, CONNECTIONS_MAX).await;
+        admit(&all, 1, 100_000).await;
         assert_eq!(old.iter().map(is_open).collect::<Vec<_>>(), [true, true, true, true, false, false]);
         assert!(young.iter().all(is_open));
     }

@@ -19,7 +19,8 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authn::revocation::{Credential, Revocations};
 use crate::authn::x509;
-use crate::connections::{self, Connection, Connections, Open, StreamGuard};
+use crate::connections::{Connection, Connections, Open, StreamGuard};
+use crate::file_limit::connection_capacity;
 use crate::gathering::{Company, Gathering};
 use crate::log;
 use crate::reply::Reply;
@@ -132,7 +133,7 @@ pub async fn serve(
                 continue;
             }
         };
-        let Some(open) = all.admit(address.ip(), connections::capacity()).await else { continue };
+        let Some(open) = all.admit(address.ip(), connection_capacity()).await else { continue };
         let (tls, revocations, handler, stop) = (tls.clone(), revocations.clone(), handler.clone(), stop.clone());
         let (counted, drained) = (open.0.clone(), drained.clone());
         let task = tokio::spawn(async move {

@@ -29,7 +29,6 @@ use crate::authn::impersonate::impersonate;
 use crate::body::{ReplyBody, WatchBody};
 use crate::clients::{self, Client};
 use crate::cold::ColdRequest;
-use crate::connections;
 use crate::duration;
 use crate::gateway::Gateway;
 use crate::health;
@@ -44,6 +43,7 @@ use crate::proxy;
 use crate::reply::{self, AUDIT_ID, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
+use crate::stream_usage;
 use crate::upgrade;
 use crate::upload::Upload;
 
@@ -320,7 +320,7 @@ impl Gateway {
         let place = self.flow.ask(&call.user, &call.info.attributes(), call.mutates(), long_running).place().await?;
         let mut answer = self.route(call, body, upgrade).await;
         place.name(answer.headers_mut());
-        connections::hold(usage, &mut answer, call.peer);
+        stream_usage::hold(usage, &mut answer, call.peer);
         Ok(answer)
     }
 

@@ -13,13 +13,13 @@ use knarr_machinery::Status;
 use super::backend::Backend;
 use super::identity::identify;
 use crate::clients::Client;
-use crate::connections;
 use crate::gateway::Gateway;
 use crate::listen::Peer;
 use crate::proxy::kubelet;
 use crate::proxy::raw::{self, end_to_end};
 use crate::reply::{self, Reply};
 use crate::request_info::RequestInfo;
+use crate::stream_usage;
 use crate::upgrade;
 use crate::upload::Upload;
 
@@ -75,7 +75,7 @@ impl Gateway {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
         }
         let mut reply = raw::relay(response, protocol, on_upgrade).await?;
-        connections::hold(usage, &mut reply, peer);
+        stream_usage::hold(usage, &mut reply, peer);
         Ok(reply)
     }
 }

@@ -1,0 +1,21 @@
+//! What the process's limit of open files allows.
+
+/// A cluster of 130,000 nodes with three masters, twice over.
+const CONNECTIONS_MAX: usize = 100_000;
+
+/// The number of files that this process may open now.
+pub fn files_max() -> usize {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: libc::RLIM_INFINITY };
+    // SAFETY: the pointer is to a live rlimit, which getrlimit(2) only writes.
+    #[allow(unsafe_code)]
+    unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit);
+    }
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+}
+
+/// The number of connections to accept. The other files are for the store, webhooks and streams to nodes.
+pub fn connection_capacity() -> usize {
+    let files = files_max();
+    (files - files / 6).saturating_sub(32).clamp(1, CONNECTIONS_MAX)
+}

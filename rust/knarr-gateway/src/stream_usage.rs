@@ -1,0 +1,17 @@
+//! How long a stream counts for its client.
+
+use crate::clients::Usage;
+use crate::connections::StreamGuard;
+use crate::listen::Peer;
+use crate::reply::Reply;
+
+/// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
+pub fn hold(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {
+    match (usage, peer) {
+        (None, _) => {}
+        (Some(usage), Some(peer)) if reply.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
+            peer.connection.upgraded_usage.lock().push(usage);
+        }
+        (usage, _) => reply.body_mut().keep(StreamGuard { usage, ..StreamGuard::default() }),
+    }
+}
