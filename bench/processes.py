@@ -91,8 +91,12 @@ def resident_bytes(pids: Iterable[int], field: str = "Pss") -> int:
 
 def peak_bytes(pid: int) -> int:
     """The most resident memory that a process has had."""
+    return status_bytes(pid, "VmHWM")
+
+
+def status_bytes(pid: int, field: str) -> int:
     with open(f"/proc/{pid}/status") as file:
-        return next(int(line.split()[1]) for line in file if line.startswith("VmHWM:")) * 1024
+        return next(int(line.split()[1]) for line in file if line.startswith(f"{field}:")) * 1024
 
 
 def settled_bytes(pids: Sequence[int], seconds: float = 30.0) -> int:

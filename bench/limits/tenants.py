@@ -22,7 +22,7 @@ from bench.isolation import isolated
 from bench.limits import noisy_tenant
 from bench.limits.api import Request, Session, User, post
 from bench.limits.noisy_tenant import dns_query, pod_spec
-from bench.processes import cpu_seconds, peak_bytes
+from bench.processes import cpu_seconds, peak_bytes, status_bytes
 from bench.results import Figure, column
 from bench.sides import local_images
 
@@ -33,7 +33,9 @@ ROUNDS, REPEATS = 21, 10
 PAUSE_SECONDS = 0.2
 """With it, the rounds last longer than a node's grace period."""
 SECONDS_MAX = 120
-DATA_BYTES_MAX = {"agent": 1500 << 20, "server": 3000 << 20, "controllers": 1500 << 20}
+ROLES = ("agent", "server", "controllers")
+GROWTH_BYTES_MAX = 1 << 30
+"""Of each process. The cap is relative, because RLIMIT_DATA also counts memory that is reserved and never used."""
 WEB = "echo marker | tee /tmp/index.html; exec httpd -f -p 8080 -h /tmp"
 
 
@@ -143,9 +145,10 @@ def measure(directory: Path) -> list[Figure]:
 
 def measure_here(directory: Path) -> list[Figure]:
     with cluster_of(directory, local_images(), masters=1, nodes=0) as [host], Client.sync(host.kubeconfig) as client:
-        pids = {role: host.pid(role) for role in DATA_BYTES_MAX}
-        for role, limit in DATA_BYTES_MAX.items():
-            resource.prlimit(pids[role], resource.RLIMIT_DATA, (limit, limit))
+        pids = {role: host.pid(role) for role in ROLES}
+        for pid in pids.values():
+            limit = status_bytes(pid, "VmData") + GROWTH_BYTES_MAX
+            resource.prlimit(pid, resource.RLIMIT_DATA, (limit, limit))
         with closing(Session(User(host.address, host.port, host.data_dir / "pki"))) as admin:
             ordinary, noisy = admin.tenant(NAMESPACE), admin.tenant(noisy_tenant.NAMESPACE)
         tenant = OrdinaryTenant(host, client, ordinary)
