@@ -9,8 +9,8 @@ import json
 from pathlib import Path
 
 from bench import processes, rates
-from bench.results import Figure
-from bench.sides import Knarr
+from bench.harness.results import Figure
+from bench.harness.sides import Knarr
 
 ROUNDS = 5
 WITHOUT = "no audit"

@@ -8,10 +8,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench import objects, processes
-from bench.http2 import Connection, Request
-from bench.results import KNARR, Figure, column
-from bench.servers import Composed, Floor
+from bench import processes
+from bench.harness import objects
+from bench.harness.http2 import Connection, Request
+from bench.harness.results import KNARR, Figure, column
+from bench.harness.servers import Composed, Floor
 
 ROUNDS = 3
 CREATES = 2000

@@ -22,14 +22,14 @@ from pathlib import Path
 from typing import Any
 
 from knarr import Client
-from knarr.kits import netns
-from knarr.network import netlink, nft_monitor
+from knarr.kits.system import netns
+from knarr.network.linux import netlink, nft_monitor
 
-from bench.isolation import isolated
+from bench.harness.isolation import isolated
+from bench.harness.results import KNARR, KUBERNETES, Figure, Unavailable
+from bench.harness.sides import NODE, Knarr
 from bench.processes import cpu_seconds_with_children, resident_bytes
 from bench.programs import program
-from bench.results import KNARR, KUBERNETES, Figure, Unavailable
-from bench.sides import NODE, Knarr
 
 NODES = 10_000
 PODS_CIDR = "100.64.0.0/10"

@@ -21,9 +21,9 @@ from knarr.load.nodes import HollowNodes
 from playwright.sync_api import Page
 
 from bench.browser import chromium, dashboard
+from bench.harness.results import KNARR, Figure, column
+from bench.harness.sides import Knarr
 from bench.processes import MB, command_of, resident_bytes, with_children
-from bench.results import KNARR, Figure, column
-from bench.sides import Knarr
 
 PODS_PER_NODE = 10
 BATCH = 200

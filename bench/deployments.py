@@ -11,9 +11,9 @@ from knarr import Client
 from knarr.sdk.sync import SyncClient
 
 from bench import processes
+from bench.harness.results import Figure, column
+from bench.harness.sides import Knarr, Side
 from bench.peer import CONTROLLERS, SCHEDULER, Peer
-from bench.results import Figure, column
-from bench.sides import Knarr, Side
 
 PODS = 100
 MANY = 5_000

@@ -8,9 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from bench.harness.results import KNARR, KUBERNETES, Figure
 from bench.peer import Peer
 from bench.processes import MB, median, settled_bytes
-from bench.results import KNARR, KUBERNETES, Figure
 
 ROUNDS = 5
 PROGRAM = """

@@ -11,12 +11,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench import objects
+from bench.harness import objects
+from bench.harness.results import Figure, Unavailable, merged
+from bench.harness.sides import Knarr, Side
 from bench.peer import APISERVER, Peer
 from bench.programs import ROOT
 from bench.rates import Workload, rates, run
-from bench.results import Figure, Unavailable, merged
-from bench.sides import Knarr, Side
 
 sys.path.insert(0, str(ROOT / "tests"))
 from etcds import Etcd, etcd

@@ -12,8 +12,8 @@ from knarr.agent.daemons.containerd import Containerd, snapshotter
 from knarr.containerd import Client
 from knarr.kits.oci import Archive, add_file
 
-from bench.isolation import isolated
-from bench.results import KNARR, Figure
+from bench.harness.isolation import isolated
+from bench.harness.results import KNARR, Figure
 
 NAME, NAMESPACE = "knarr.dev/large:1", "bench"
 LAYERS, LAYER_MIB, ROUNDS = 4, 25, 3

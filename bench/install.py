@@ -6,8 +6,8 @@ import re
 import subprocess
 from pathlib import Path
 
+from bench.harness.results import KNARR, Figure, Unavailable
 from bench.programs import ROOT
-from bench.results import KNARR, Figure, Unavailable
 
 
 def measure(_directory: Path) -> list[Figure]:

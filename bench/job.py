@@ -15,7 +15,7 @@ from typing import Any
 
 from knarr import Cluster
 
-from bench.results import KNARR, Figure, Unavailable, column
+from bench.harness.results import KNARR, Figure, Unavailable, column
 
 PODS, AT_ONCE, NODE_PODS = 100_000, 5_000, 100
 LOOK_SECONDS = 5.0

@@ -6,10 +6,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench import objects, processes
-from bench.http2 import Connection, Request
-from bench.results import Figure, column
-from bench.sides import Knarr, Side
+from bench import processes
+from bench.harness import objects
+from bench.harness.http2 import Connection, Request
+from bench.harness.results import Figure, column
+from bench.harness.sides import Knarr, Side
 
 PODS, WATCHES = 50_000, 10_000
 IN_FLIGHT = 64

@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.cluster.address import default_node_ip
-from knarr.cluster.pki import ensure_authority, ensure_token_key
-from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.cluster.pki.host_certificates import ensure_authority, ensure_token_key
+from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
+from bench.harness.results import KUBERNETES, Unavailable
+from bench.harness.servers import free_port, is_listening
+from bench.harness.sides import DEFAULT_ACCOUNT, NODE, READY_SECONDS_MAX, Side, load_images, require_containers
 from bench.processes import exit_on_sigterm
 from bench.programs import program
-from bench.results import KUBERNETES, Unavailable
-from bench.servers import free_port, is_listening
-from bench.sides import DEFAULT_ACCOUNT, NODE, READY_SECONDS_MAX, Side, load_images, require_containers
 
 if TYPE_CHECKING:
     from knarr.agent.daemons.containerd import Containerd

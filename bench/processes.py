@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Iterable, Sequence
 
-from knarr.kits.process import stat_fields
+from knarr.kits.system.process import stat_fields
 
 TICKS = os.sysconf("SC_CLK_TCK")
 MB = 1e6

@@ -11,11 +11,11 @@ from collections import defaultdict
 from pathlib import Path
 from statistics import median
 
-from bench.isolation import isolated
+from bench.harness.isolation import isolated
+from bench.harness.results import KNARR, RELEASE, Figure
+from bench.harness.sides import Knarr
 from bench.node import measure_side
 from bench.programs import ROOT, program
-from bench.results import KNARR, RELEASE, Figure
-from bench.sides import Knarr
 
 ROUNDS = 3
 

@@ -6,11 +6,11 @@ import re
 import subprocess
 from pathlib import Path
 
+from bench.harness.results import KNARR, Figure
+from bench.harness.sides import Knarr
 from bench.programs import ROOT
-from bench.results import KNARR, Figure
 from bench.scale import rules
 from bench.scale.runs import load
-from bench.sides import Knarr
 
 LABELS = {
     "plain": "plain pods",

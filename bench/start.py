@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from statistics import median
 
+from bench.harness.results import FIRST_RELEASE, KNARR, Figure
+from bench.harness.sides import Knarr
 from bench.release import compile_python, release
-from bench.results import FIRST_RELEASE, KNARR, Figure
-from bench.sides import Knarr
 
 ROUNDS = 9
 

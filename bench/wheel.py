@@ -11,11 +11,11 @@ import sys
 from pathlib import Path
 from statistics import median
 
+from bench.harness.results import KUBERNETES, Figure, Unavailable
+from bench.harness.sides import Knarr, Side
 from bench.peer import Peer
 from bench.programs import ROOT
 from bench.rates import WORKLOADS, kload, run
-from bench.results import KUBERNETES, Figure, Unavailable
-from bench.sides import Knarr, Side
 
 ROUNDS = 3
 

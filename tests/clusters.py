@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 from polling import DEADLINE_SECONDS
 from polling import eventually as eventually
 

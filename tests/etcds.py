@@ -16,7 +16,7 @@ from clusters import ROOT, Done, free_port, run
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
-from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 from polling import eventually
 
 

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from knarr import Cluster, _core
-from knarr.cluster import pki
-from knarr.kits.certificates import Leaf
-from knarr.kits.log_query import LogQuery
+from knarr.cluster.pki import host_certificates
+from knarr.kits.crypto.certificates import Leaf
+from knarr.logs.query import LogQuery
 
 END, CAUGHT_UP = b'{"end":true}\n', b'{"caughtUp":true}\n'
 Script = Callable[[LogQuery], Iterable[bytes] | int]
@@ -72,7 +72,9 @@ class MockCluster:
         self.cluster, self.client, self._pki = cluster, cluster.client, directory / "pki"
         self.servers: dict[str, _core.NodeServer] = {}
         for name, address in (("node", "127.0.0.1"), ("elsewhere", "127.0.0.2")):
-            pki.ensure_leaf(self._pki, Leaf(name, name, names=(address,)), *pki.ensure_authority(self._pki))
+            host_certificates.ensure_leaf(
+                self._pki, Leaf(name, name, names=(address,)), *host_certificates.ensure_authority(self._pki)
+            )
 
     def add(self, name: str, script: Script, certificate: str = "node") -> Node:
         node, files = Node(script), (f"{certificate}.crt", f"{certificate}.key", "ca.crt")

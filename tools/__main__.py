@@ -7,7 +7,7 @@ import argparse
 import importlib
 import sys
 
-from bench import main as benchmarks
+from bench.harness import main as benchmarks
 
 GENERATORS = {
     "schema": ("tools.gen_schema", "the tables of Kubernetes' API types, from its Go sources"),

@@ -13,7 +13,7 @@ from types import ModuleType
 import click
 from knarr.api import all_kinds
 from knarr.cli.root import root
-from knarr.cluster import settings
+from knarr.cluster.settings import declarations
 from knarr.kubectl import commands as kubectl_commands
 from knarr.kubectl.flags import Flag
 from knarr.kubectl.main import _module, names
@@ -43,7 +43,7 @@ explains each flag."""
 
 DATA_DIR_DEFAULT = "/var/lib/knarr; without root, the XDG state directory"
 DATA_DIR_FLAGS = ("--data-dir", "--config")
-HOST_FLAGS = tuple(f"--{setting.key}" for setting in settings.HOST)
+HOST_FLAGS = tuple(f"--{setting.key}" for setting in declarations.HOST)
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -91,7 +91,7 @@ def options_of(context: click.Context) -> dict[str, list[str]]:
         if isinstance(option, click.Option) and (record := option.get_help_record(context)):
             flag, description = record
             if option.opts[-1] == "--data-dir":  # its help shows the default of the current user
-                description = f"{settings.DATA_DIR.help} [default: {DATA_DIR_DEFAULT}]"
+                description = f"{declarations.DATA_DIR.help} [default: {DATA_DIR_DEFAULT}]"
             rows[option.opts[-1]] = [f"`{flag}`", " ".join(description.split()).replace("<", "&lt;")]
     return rows
 

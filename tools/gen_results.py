@@ -14,8 +14,8 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-from bench import report, results
-from bench.results import KNARR, Figure, Section
+from bench.harness import report, results
+from bench.harness.results import KNARR, Figure, Section
 from tools import gen_scale, gen_sizing
 from tools.committed import ROOT, write_or_compare
 

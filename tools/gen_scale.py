@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from bench.results import KNARR, KUBERNETES, Section
+from bench.harness.results import KNARR, KUBERNETES, Section
 
 _WIDTH, _HEIGHT, _LEFT, _RIGHT, _TOP, _BOTTOM = 760, 300, 70, 20, 46, 40
 _COLOURS: Final = {KNARR: "#0072b2", KUBERNETES: "#d55e00"}

@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping
 from typing import Final
 
-from knarr.cluster.config_checks import NODES_BITS_MAX
+from knarr.cluster.settings.validation import NODES_BITS_MAX
 
-from bench import report
-from bench.results import KNARR, Section
+from bench.harness import report
+from bench.harness.results import KNARR, Section
 
 SIZES: Final = {1000, 10_000, 30_000, 100_000}
 MEMORY: Final = "quiet: memory of the largest master"

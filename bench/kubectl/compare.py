@@ -27,11 +27,11 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from bench import report
+from bench.harness import report
+from bench.harness.results import KNARR, KUBECTL, Figure
+from bench.harness.sides import Knarr, Side, require_containers
 from bench.processes import exit_on_sigterm
 from bench.programs import program
-from bench.results import KNARR, KUBECTL, Figure
-from bench.sides import Knarr, Side, require_containers
 
 HERE = Path(__file__).parent
 CONTAINERS = "containers"

@@ -16,8 +16,8 @@ from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.pods.podspec import log_dir_name
 from knarr.agent.runtime import ContainerState
 from knarr.agent.server.logs import normal_time
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogSettings
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogSettings
 
 from bench.limits.node import NodeShape
 

@@ -12,12 +12,13 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
-from knarr.network import policy_state, service_state
 from knarr.network.dns import ClusterDns
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
-from knarr.network.policies import RULES_MAX
-from knarr.network.policy_state import NAMESPACE_SETS_MAX
-from knarr.network.service_limits import ENTRIES_MAX
+from knarr.network.policy import policy_state
+from knarr.network.policy.policies import RULES_MAX
+from knarr.network.policy.policy_state import NAMESPACE_SETS_MAX
+from knarr.network.service_proxy import service_state
+from knarr.network.service_proxy.service_limits import ENTRIES_MAX
 from knarr.network.services import EXTERNAL_IPS_MAX, SERVICE_NAME, SOURCE_RANGES_MAX, Object
 from knarr.network.values import ignore
 

@@ -20,7 +20,7 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from knarr.kits import netns
+from knarr.kits.system import netns
 
 from bench.processes import peak_bytes
 

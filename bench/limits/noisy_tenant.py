@@ -15,7 +15,7 @@ from multiprocessing.synchronize import Event
 from typing import Any
 from urllib.parse import quote
 
-from knarr.kits import netns
+from knarr.kits.system import netns
 
 from bench.limits.api import Object, Request, Session, User, encode, post
 

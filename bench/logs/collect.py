@@ -10,12 +10,12 @@ from pathlib import Path
 
 from knarr._core import LogStore
 from knarr.agent.log_store.sources import LogSource
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogSettings
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogSettings
 
+from bench.harness.sides import NODE
 from bench.logs.corpus import NAMESPACE
 from bench.processes import peak_bytes
-from bench.sides import NODE
 
 
 def open_store(directory: Path) -> LogStore:

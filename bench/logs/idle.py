@@ -9,10 +9,10 @@ from pathlib import Path
 from knarr import Client
 
 from bench import processes
-from bench.isolation import isolated
+from bench.harness.isolation import isolated
+from bench.harness.results import Figure, column
+from bench.harness.sides import Knarr
 from bench.latency import pod
-from bench.results import Figure, column
-from bench.sides import Knarr
 
 PODS = 100
 CALM_SECONDS, IDLE_SECONDS = 15, 30

@@ -14,16 +14,16 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from knarr.kits.log_query import SEARCH_PATH, LogQuery
+from knarr.logs.query import SEARCH_PATH, LogQuery
 
 from bench import processes
-from bench.isolation import isolated
+from bench.harness.isolation import isolated
+from bench.harness.results import KNARR, VICTORIALOGS, Figure, Unavailable
+from bench.harness.sides import Knarr
 from bench.logs import corpus, victorialogs
 from bench.logs.collect import open_store
 from bench.processes import MB
 from bench.programs import ROOT, program
-from bench.results import KNARR, VICTORIALOGS, Figure, Unavailable
-from bench.sides import Knarr
 
 TEXT_BYTES = 10**9
 PATTERNS = {"words": "timeout|refused", "no words": r"[ :]5\d\d\D+\d{4}[ .]"}

@@ -14,9 +14,9 @@ from urllib.parse import urlencode
 from knarr._core import LogExport, LogStore
 
 from bench import processes
+from bench.harness.results import Unavailable
+from bench.harness.servers import free_port, is_listening
 from bench.programs import program
-from bench.results import Unavailable
-from bench.servers import free_port, is_listening
 
 _STREAM = "kubernetes.namespace_name,kubernetes.pod_name,kubernetes.container_name"
 

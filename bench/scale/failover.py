@@ -25,7 +25,7 @@ from urllib.parse import quote
 
 from knarr import _core
 
-from bench.http2 import Connection
+from bench.harness.http2 import Connection
 from bench.masters import Group, Host, three
 from bench.programs import ROOT
 from bench.scale import usage

@@ -1188,7 +1188,7 @@ class Quantity:
 
 @final
 class LogFilter:
-    """A compiled knarr.kits.log_query.LogQuery. Raises ValueError with one line for the user."""
+    """A compiled knarr.logs.query.LogQuery. Raises ValueError with one line for the user."""
 
     def __new__(cls, query: Any) -> LogFilter: ...
 

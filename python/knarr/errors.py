@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
 
-from knarr.kits.gofmt import quoted
+from knarr.kits.text.gofmt import quoted
 
 __all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 

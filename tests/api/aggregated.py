@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from knarr.cluster import pki
-from knarr.kits.certificates import Leaf
+from knarr.cluster.pki import host_certificates
+from knarr.kits.crypto.certificates import Leaf
 
 Object = dict[str, Any]
 SERVICE = "aggregated"
@@ -81,8 +81,10 @@ class Backend(ThreadingHTTPServer):
         self.paths: dict[str, Object | Callable[[Handler], None]] = {}
         self.seen: list[Seen] = []
         self.ended = threading.Event()
-        authority, key = pki.ensure_authority(directory)
-        pki.ensure_leaf(directory, Leaf("serving", SERVICE, names=(f"{SERVICE}.default.svc",)), authority, key)
+        authority, key = host_certificates.ensure_authority(directory)
+        host_certificates.ensure_leaf(
+            directory, Leaf("serving", SERVICE, names=(f"{SERVICE}.default.svc",)), authority, key
+        )
         self.ca_bundle = base64.b64encode((directory / "ca.crt").read_bytes()).decode()
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(directory / "serving.crt", directory / "serving.key")

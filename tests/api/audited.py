@@ -23,8 +23,8 @@ from typing import Any
 import aggregated
 import webhooks
 from knarr import Client, codec
-from knarr.cluster import pki
-from knarr.kits.certificates import Leaf
+from knarr.cluster.pki import host_certificates
+from knarr.kits.crypto.certificates import Leaf
 from polling import DEADLINE_SECONDS, eventually
 
 from bench.peer import APISERVER, Peer
@@ -57,7 +57,7 @@ class Sender:
             self.contexts[user].load_cert_chain(*self.issue(Leaf(f"as-{user}", user, group)))
 
     def issue(self, leaf: Leaf) -> tuple[Path, Path]:
-        pki.ensure_leaf(self.pki, leaf, *pki.ensure_authority(self.pki))
+        host_certificates.ensure_leaf(self.pki, leaf, *host_certificates.ensure_authority(self.pki))
         return self.pki / f"{leaf.file}.crt", self.pki / f"{leaf.file}.key"
 
     def connect(self, user: str | None) -> http.client.HTTPSConnection:

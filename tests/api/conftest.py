@@ -11,8 +11,8 @@ import pytest
 from knarr.testing.cluster import Cluster
 from targets import Target, given
 
-from bench import objects
-from bench.servers import Composed
+from bench.harness import objects
+from bench.harness.servers import Composed
 
 sys.path.insert(0, str(Path(__file__).parent))
 

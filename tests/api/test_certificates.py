@@ -23,8 +23,8 @@ from knarr import _core
 from knarr.client.errors import ConnectionFailed
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.cluster.pki import ensure_authority
-from knarr.kits.certificates import PEM, general_names, make_key, pem_of_key
+from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.kits.crypto.certificates import PEM, general_names, make_key, pem_of_key
 from knarr.testing.cluster import Cluster
 
 sys.path.insert(0, str(Path(__file__).parent))

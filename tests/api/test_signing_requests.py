@@ -9,7 +9,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.name import _ASN1Type
-from knarr.kits.certificates import PEM, make_key
+from knarr.kits.crypto.certificates import PEM, make_key
 from polling import eventually
 from targets import Target
 from teams import NODE, RBAC, Object, ensure, headers_of, named, rule, send

@@ -13,8 +13,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster.pki import ensure_authority
-from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
 Review = dict[str, Any]
 # from the request of a review to its response; None: HTTP 500

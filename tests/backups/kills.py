@@ -15,7 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from knarr import _core
-from knarr.cluster import backup_state, backups, snapshots
+from knarr.cluster.backup import backup_state, backups, snapshots
 from knarr.cluster.config import Config, load, remembered
 
 ABOUT = {"cluster": "1", "taken": "2026-01-01T00:00:00Z", "by": "a", "settings": {}}

@@ -16,9 +16,9 @@ import pytest
 from clusters import KNARR, eventually, logs, run
 from etcds import etcd
 from knarr.agent.daemons.containerd import import_images
-from knarr.cluster import backup_state
+from knarr.cluster.backup import backup_state
 from knarr.cluster.config import load
-from knarr.kits import age, age_keys
+from knarr.kits.crypto import age, age_keys
 
 from tests.cluster.hosts import HostCluster, hosts
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from clusters import Cluster
 from polling import DEADLINE_SECONDS, eventually
 
-from bench import objects
-from bench.http2 import Connection
+from bench.harness import objects
+from bench.harness.http2 import Connection
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 DEPLOYMENT = """

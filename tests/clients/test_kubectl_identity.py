@@ -11,7 +11,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
-from knarr.kits.certificates import make_key, pem_of_key
+from knarr.kits.crypto.certificates import make_key, pem_of_key
 from targets import Target
 
 WHO = ("auth", "whoami", "-o", "jsonpath={.status.userInfo.username}")

@@ -145,7 +145,7 @@ class Traces:
 
     def note(self) -> None:
         """Remember containers, their network namespaces and this node's name for cgroups."""
-        from knarr.kits.paths import short_id
+        from knarr.kits.system.paths import short_id
 
         tasks = self.cluster.tasks()
         self.names |= {*tasks, f"knarr-{short_id(str(self.cluster.data_dir.resolve()), self.cluster.node)}"}

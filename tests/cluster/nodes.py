@@ -17,7 +17,7 @@ def joined(
 ) -> Iterator[HostCluster]:
     """`knarr join` as a user types it. The node has the same runtime as the first one, and a hostname of its own if
     that has one. namespace: the host's network namespace; empty for a hollow node."""
-    from knarr.kits.certificates import key_hash
+    from knarr.kits.crypto.certificates import key_hash
 
     hostname = name if isinstance(first, HostCluster) and first.hostname else ""
     made = HostCluster(folder, address, first.port, first.runtime, node=name, namespace=namespace, hostname=hostname)

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 from clusters import KNARR, Done, eventually, run
-from knarr.cluster import pki
-from knarr.network.links import LINK
+from knarr.cluster.pki import host_certificates
+from knarr.network.linux.links import LINK
 
 from .hosts import hosts, ip
 
@@ -81,7 +81,11 @@ def test_hosts_follow_their_clock_and_address(two: list[Host], tmp_path: Path) -
     assert node.knarr(*join, "--node-name", "node", "--runtime", "hollow").code == 0
     node.move(51)
     eventually(lambda: node.works() and node.address in master.get("node", "node"))
-    eventually(lambda: pki.has_names(pki.read_certificate(node.data_dir / "pki" / "kubelet.crt"), (node.address,)))
+    eventually(
+        lambda: host_certificates.has_names(
+            host_certificates.read_certificate(node.data_dir / "pki" / "kubelet.crt"), (node.address,)
+        )
+    )
 
 
 def test_the_host_reaches_services_without_a_default_route(two: list[Host]) -> None:

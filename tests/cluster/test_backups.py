@@ -14,7 +14,7 @@ from pathlib import Path
 import manual
 import pytest
 from clusters import Cluster, cluster, eventually, free_port
-from knarr.cluster import backup_state
+from knarr.cluster.backup import backup_state
 from knarr.cluster.config import load
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"

@@ -15,11 +15,12 @@ import manual
 import pytest
 from clusters import KNARR, Cluster, eventually, free_port, run
 from knarr import _core
-from knarr.cluster import backup_locations, backup_s3, backup_state, backup_status, backups, snapshot_file, snapshots
-from knarr.cluster.backup_s3_settings import parse
+from knarr.cluster.backup import backup_locations, backup_s3, backup_state, backups, snapshot_file, snapshots
 from knarr.cluster.config import Config, load, settle, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import flag_of
+from knarr.cluster.settings.backup_s3_settings import parse
+from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.status import backup_status
 
 from tests.backups import kills
 from tests.backups.s3_server import ADDRESS, BUCKET, KEY_ID, SECRET, S3Server, credentials, s3_server

@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 from clusters import KNARR, Cluster, Done, cluster, eventually, run
-from knarr.cluster.join_request import told
+from knarr.cluster.hosts.join_request import told
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import key_hash, make_key, request
+from knarr.kits.crypto.certificates import key_hash, make_key, request
 
 ADDRESS = "127.77.0.61"
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 import pytest
 from clusters import ROOT, Cluster, cluster, eventually
 from key_rotation import NODE_PORT, Caller, await_end, join, knarr, stage, succeeds, token_of
-from knarr.kits.pem import blocks, key_id, key_id_of_token
+from knarr.kits.crypto.pem import blocks, key_id, key_id_of_token
 
 ROTATE, RETIRE, REMOVE = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/keys.md").read_text(), re.M | re.S)
 OBJECTS = """

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 from clusters import AS_NOBODY, KNARR, Cluster, cluster, eventually, free_port, run
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 from polling import DEADLINE_SECONDS
 
 ADDRESS = "127.77.0.41"

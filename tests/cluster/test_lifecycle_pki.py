@@ -15,11 +15,11 @@ from clusters import Cluster, cluster, run
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
-from knarr.cluster import pki
 from knarr.cluster.config import Config
-from knarr.cluster.prepare import certificates_current, prepare
+from knarr.cluster.pki import host_certificates
+from knarr.cluster.pki.prepare import certificates_current, prepare
 from knarr.cluster.refusal import Refusal
-from knarr.kits import certificates
+from knarr.kits.crypto import certificates
 
 ADDRESS = "127.77.0.43"
 
@@ -135,7 +135,7 @@ def test_a_stale_leaf_is_renewed_at_start(config: Config) -> None:
     assert certificates_current(config)
     authority, key = (config.paths.pki / "ca.crt").read_bytes(), (config.paths.pki / "sa.key").read_bytes()
     old = x509.load_pem_x509_certificate(leaf(config).read_bytes())
-    authority_key = pki.read_key(config.paths.pki / "ca.key")
+    authority_key = host_certificates.read_key(config.paths.pki / "ca.key")
     now = datetime.datetime.now(datetime.UTC)
     stale = (
         x509.CertificateBuilder(
@@ -175,13 +175,15 @@ def test_certificates_that_begin_later_are_seen(config: Config, monkeypatch: pyt
     leaf(config).unlink()
     with monkeypatch.context() as patched:
         patched.setattr(certificates, "CLOCK_SKEW", ahead)
-        pki.ensure(config)
+        host_certificates.ensure(config)
     assert begins_later("apiserver")
     prepare(config)
     assert not begins_later("apiserver")
 
     begins = datetime.datetime.now(datetime.UTC) - ahead
-    authority = pki.self_signed("kubernetes", pki.read_key(config.paths.pki / "ca.key"), begins, begins - ahead)
+    authority = host_certificates.self_signed(
+        "kubernetes", host_certificates.read_key(config.paths.pki / "ca.key"), begins, begins - ahead
+    )
     leaf(config, "ca").write_text(certificates.pem_of(authority))
     with pytest.raises(Refusal, match=r"is not valid before .*, but this machine's clock says") as raised:
         prepare(config)
@@ -205,8 +207,10 @@ def test_what_can_be_made_again_is(config: Config, name: str, how: str) -> None:
         assert path.read_bytes() == kept
         return
     certificate, key = path.with_suffix(".crt"), path.with_suffix(".key")
-    assert pki.read_certificate(certificate).public_key() == pki.read_key(key).public_key()
-    common = pki.read_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value
+    assert host_certificates.read_certificate(certificate).public_key() == host_certificates.read_key(key).public_key()
+    common = (
+        host_certificates.read_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value
+    )
     assert common == {"apiserver": "kube-apiserver"}.get(path.stem, "system:node:n")
 
 
@@ -218,8 +222,8 @@ def test_another_address_makes_other_kubeconfigs(config: Config) -> None:
     assert not certificates_current(moved)
     prepare(moved)
     assert "https://192.0.2.2:6443" in moved.paths.admin_kubeconfig.read_text()
-    assert "192.0.2.2" in names(pki.read_certificate(leaf(moved)))
-    assert "192.0.2.2" in names(pki.read_certificate(leaf(moved, "kubelet")))
+    assert "192.0.2.2" in names(host_certificates.read_certificate(leaf(moved)))
+    assert "192.0.2.2" in names(host_certificates.read_certificate(leaf(moved, "kubelet")))
     assert (moved.paths.pki / "ca.crt").read_bytes() == before
 
 

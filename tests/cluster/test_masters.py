@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 from clusters import KNARR, Cluster, Done, eventually, free_port, run
-from knarr.cluster.join_request import told
+from knarr.cluster.hosts.join_request import told
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import make_key, request
+from knarr.kits.crypto.certificates import make_key, request
 from polling import DEADLINE_SECONDS
 
 from .test_custom import boat, definition

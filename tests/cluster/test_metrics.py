@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from clusters import Cluster, eventually
 from cryptography import x509
-from knarr.cluster.metrics import read_controllers
-from knarr.kits.paths import short_socket_path
+from knarr.cluster.roles.metrics import read_controllers
+from knarr.kits.system.paths import short_socket_path
 from scrapes import Scrape
 
 NODE = "/api/v1/nodes/node-1/proxy"

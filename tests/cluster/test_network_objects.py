@@ -17,16 +17,16 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from knarr.client.errors import ApiError
 from knarr.client.events import Event
-from knarr.kits import netns
-from knarr.network import enforcer as enforcement
-from knarr.network import peer_watches
+from knarr.kits.system import netns
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.dns import ClusterDns
-from knarr.network.enforcer import Enforcer, NetworkError
-from knarr.network.health import HealthPorts
 from knarr.network.nft import Nft, ServiceTable
-from knarr.network.proxy import Proxy
-from knarr.network.reach import PodRoutes
+from knarr.network.pod_routes.node_watch import PodRoutes
+from knarr.network.policy import enforcer as enforcement
+from knarr.network.policy import peer_watches
+from knarr.network.policy.enforcer import Enforcer, NetworkError
+from knarr.network.service_proxy.health import HealthPorts
+from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.services import SERVICE_NAME, Object
 from knarr.network.watches import Watch
 
@@ -160,7 +160,7 @@ def test_any_service_leaves_the_others_working(
 def test_an_unusable_value_gets_an_event(
     nft: Nft, spec: Object, endpoints: Object, kind: str, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("knarr.network.service_state.ENTRIES_MAX", 1000)
+    monkeypatch.setattr("knarr.network.service_proxy.service_state.ENTRIES_MAX", 1000)
     (event,) = proxy_beside_a_good_service(
         nft,
         {"spec": {"clusterIP": "10.96.0.6", "ports": [{"port": 80}], **spec}},

@@ -13,17 +13,17 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.agent import AgentConfig
-from knarr.kits import netns
+from knarr.kits.system import netns
 from knarr.network import claim, firewall
 from knarr.network.attachments import attachment_of
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
 from knarr.network.elements import Desired, Elements, elements_of
 from knarr.network.host_ports import HostPorts
-from knarr.network.link_monitor import LinkMonitor
-from knarr.network.masquerade import MasqueradeTable
 from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, probe
-from knarr.network.routes import VXLAN_ID, VXLAN_PORT
-from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP
+from knarr.network.pod_routes.link_monitor import LinkMonitor
+from knarr.network.pod_routes.masquerade import MasqueradeTable
+from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 PODS, DNS = "10.244.0.0/16", "10.96.0.10"
@@ -87,7 +87,7 @@ def test_a_table_that_gets_only_differences_is_loaded_whole_after_a_flush_or_an_
 
 
 def test_changes_of_other_tables_cause_no_reload(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.network.nft_monitor.QUEUE_BYTES", 4096)  # so that our own changes overflow it
+    monkeypatch.setattr("knarr.network.linux.nft_monitor.QUEUE_BYTES", 4096)  # so that our own changes overflow it
     table, desired = ServiceTable(nft, PODS), elements_of(WEB, BACKENDS, {})
     assert table.apply(desired) > 0
     shell("nft add table inet knarr")

@@ -45,7 +45,7 @@ def test_what_is_stuck_is_freed_and_nothing_else() -> None:
 
 
 def test_docker_lets_pods_through() -> None:
-    from knarr.kits import netns
+    from knarr.kits.system import netns
     from knarr.network import docker
 
     def rules(*command: str) -> str:

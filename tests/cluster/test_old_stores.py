@@ -14,8 +14,8 @@ import pytest
 import raft_port
 from clusters import KNARR, ROOT, Cluster, eventually, free_port, run
 from etcds import Etcd, etcd
-from knarr.cluster import pki
 from knarr.cluster.config import load
+from knarr.cluster.pki import host_certificates
 from old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving
 
 PUTS_MAX = 128  # in one transaction of etcd
@@ -79,7 +79,11 @@ def check_rules(master: Cluster) -> None:
 
 def check_raft_ca(master: Cluster, directory: Path) -> None:
     config, address = load(str(master.data_dir)), f"{ADDRESS}:{master.port + 1}"
-    pki.ensure_leaf(directory, pki.member_leaf(config, "legacy"), *pki.ensure_authority(config.paths.pki))
+    host_certificates.ensure_leaf(
+        directory,
+        host_certificates.member_leaf(config, "legacy"),
+        *host_certificates.ensure_authority(config.paths.pki),
+    )
     eventually(lambda: not raft_port.accepts(address, directory / "legacy.crt"), WAIT_SECONDS)
     assert raft_port.accepts(address, config.paths.pki / "raft.crt")
 

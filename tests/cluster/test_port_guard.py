@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 from ipaddress import IPv4Interface
 
 import pytest
-from knarr.kits import netns
+from knarr.kits.system import netns
 from knarr.network.attachments import Attachment
 from knarr.network.nft import Nft
-from knarr.network.port_guard import PortGuardTable, port_elements
+from knarr.network.policy.port_guard import PortGuardTable, port_elements
 
 from .hosts import ip
 

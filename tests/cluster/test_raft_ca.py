@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import raft_port
 from clusters import KNARR, Cluster, cluster, eventually, run
-from knarr.cluster import pki, raft_ca
 from knarr.cluster.config import load
-from knarr.cluster.join_request import told
+from knarr.cluster.hosts.join_request import told
+from knarr.cluster.pki import host_certificates, raft_ca
 from knarr.cluster.refusal import Refusal
 
 ADDRESS, OTHER = "127.77.0.91", "127.77.0.92"
@@ -28,7 +28,9 @@ def master(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def forged(master: Cluster, tmp_path: Path) -> Path:
     """A certificate of the cluster's CA with the masters' group."""
     config = load(str(master.data_dir))
-    pki.ensure_leaf(tmp_path, pki.member_leaf(config, "forged"), *pki.ensure_authority(config.paths.pki))
+    host_certificates.ensure_leaf(
+        tmp_path, host_certificates.member_leaf(config, "forged"), *host_certificates.ensure_authority(config.paths.pki)
+    )
     return tmp_path / "forged.crt"
 
 

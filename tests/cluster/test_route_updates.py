@@ -11,10 +11,10 @@ from unittest.mock import Mock
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
-from knarr.kits import netns
-from knarr.network import routing, rtnetlink
-from knarr.network.routes import Peer
-from knarr.network.routing import Router
+from knarr.kits.system import netns
+from knarr.network.pod_routes import routing, rtnetlink
+from knarr.network.pod_routes.routes import Peer
+from knarr.network.pod_routes.routing import Router
 
 PODS = "10.244.0.0/16"
 SHOW = "ip route; ip -4 neigh show nud permanent | sort; bridge fdb | grep dst | sort"

@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.kits import netns
-from knarr.network import masquerade
+from knarr.kits.system import netns
 from knarr.network.attachments import Attachment
 from knarr.network.elements import Elements, Numbering, elements_of
-from knarr.network.links import links
+from knarr.network.linux.links import links
 from knarr.network.nft import Nft, ServiceTable
-from knarr.network.port_guard import PortGuardTable, port_elements
+from knarr.network.pod_routes import masquerade
+from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 from polling import eventually
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from knarr.agent.daemons.containerd import pause_archive
-from knarr.cluster.pki import ensure_authority
+from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.oci import add_directory, add_file, add_link
 
 from bench.programs import program

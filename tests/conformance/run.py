@@ -19,8 +19,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from bench import results
-from bench.hosts import cluster_of
+from bench.harness import results
+from bench.harness.hosts import cluster_of
 from bench.processes import exit_on_sigterm
 from bench.programs import ROOT, program
 from tools import gen_results

@@ -7,9 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from bench.harness.sides import Knarr, local_images
 from bench.peer import CONTROL_PLANE, CONTROLLERS, KUBELET, PROXY, Peer
 from bench.programs import program
-from bench.sides import Knarr, local_images
 from tests.kubelet import node
 from tests.kubelet.cases.base import DATA
 

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from knarr.client.documents import documents
 from knarr.codec import CodecError
+from knarr.files.documents import documents
 
 RECORDED = Path(__file__).with_name("manifests.json.gz")
 RECORDED_COUNT = 4000

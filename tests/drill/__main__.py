@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.paths import short_id
+from knarr.kits.system.paths import short_id
 
 from tests.polling import eventually
 

@@ -24,7 +24,8 @@ FAULTS = {
     "no-majority-check": Fault("remove-wrong-master", {"apiserver/membership.py": ("require_majority_without",)}),
     "no-record": Fault("delete", {"cluster/store_guard.py": ("local_problem", "checkpoint")}),
     "old-masters-serve": Fault(
-        "lose-two-masters", {"cluster/peers.py": ("latest_after",), "cluster/group_watch.py": ("GroupWatch._meet",)}
+        "lose-two-masters",
+        {"cluster/api/peers.py": ("latest_after",), "cluster/roles/group_watch.py": ("GroupWatch._meet",)},
     ),
 }
 

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from knarr.kits.process import KILL_SECONDS_MAX, Process
+from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 
 from tests.cluster.hosts import SET_HOSTNAME, ip
 

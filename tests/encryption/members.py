@@ -14,8 +14,8 @@ from pathlib import Path
 from knarr import _core
 from knarr.apiserver import Options
 from knarr.apiserver.encryption import manager
-from knarr.client import encryption_file
-from knarr.client.encryption_file import KeyFile
+from knarr.files import encryption_file
+from knarr.files.encryption_file import KeyFile
 from polling import eventually
 
 SECRETS = b"core/secrets/"

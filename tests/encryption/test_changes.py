@@ -11,9 +11,9 @@ import pytest
 from clusters import ROOT, eventually, free_port, run
 from knarr import _core
 from knarr.apiserver.encryption import manager
-from knarr.cluster import snapshots
+from knarr.cluster.backup import snapshots
 from knarr.cluster.paths import Paths
-from knarr.cluster.prepare import alone
+from knarr.cluster.pki.prepare import alone
 from knarr.errors import Conflict, OpenError
 
 from .files import holders

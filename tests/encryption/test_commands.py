@@ -9,7 +9,7 @@ import shlex
 from pathlib import Path
 
 from clusters import KNARR, ROOT, Cluster, Done, run
-from knarr.client.encryption_file import Key, render
+from knarr.files.encryption_file import Key, render
 from old_stores.dump import ADDRESS, get, serving
 
 from tests.cluster.test_old_stores import master_in, unpack

@@ -7,8 +7,8 @@ import stat
 from pathlib import Path
 
 import pytest
-from knarr.client.encryption_file import Key, KeyFile, read, render
-from knarr.client.kube_file import KubeFileError
+from knarr.files.encryption_file import Key, KeyFile, read, render
+from knarr.files.kube_file import KubeFileError
 
 OLD, NEW = Key(bytes(range(32))), Key(bytes(range(1, 33)))
 SECRET = base64.b64encode(OLD.secret).decode()

@@ -21,8 +21,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from etcds import etcd
 from key_rotation import NODE_PORT, Caller, await_end, copied, join, knarr, stage, succeeds, token_of
-from knarr.cluster import rotation_state
-from knarr.kits.certificates import PEM, make_key, pem_of_key
+from knarr.cluster.pki import rotation_state
+from knarr.kits.crypto.certificates import PEM, make_key, pem_of_key
 
 SECRET = {
     "metadata": {"name": "permanent", "annotations": {"kubernetes.io/service-account.name": "default"}},

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-from knarr.kits.quantity import milli, quantity, whole
+from knarr.kits.text.quantity import milli, quantity, whole
 
 from .cases import all_cases
 

@@ -21,12 +21,12 @@ from clusters import ROOT, free_port
 from knarr._core import LogFilter, LogStore
 from knarr.agent.log_store.shipping import Shipper, create_shippers
 from knarr.agent.log_store.sources import LogSource
-from knarr.cluster.pki import ensure_authority
-from knarr.kits import log_credentials
-from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogEndpoint, LogSettings
+from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 from knarr.kits.tasks import TaskHealth, TaskSet
+from knarr.logs import credentials as log_credentials
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogEndpoint, LogSettings
 from polling import DEADLINE_SECONDS, eventually
 
 MANIFEST = ROOT / "deploy" / "victorialogs.yaml"

@@ -13,8 +13,8 @@ from dataclasses import replace
 
 import pytest
 from clusters import KNARR, ROOT, WORKER, Cluster, cluster, eventually, run
-from knarr.cluster import log_config, startup
-from knarr.kits.log_settings import LogSettings
+from knarr.cluster.settings import log_config, startup
+from knarr.logs.settings import LogSettings
 from polling import until
 
 from tests.log_shipping.receivers import Collector, VictoriaLogs, certificates, source

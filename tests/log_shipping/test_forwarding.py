@@ -15,7 +15,7 @@ from aiohttp import web
 from knarr.agent.log_store import shipping
 from knarr.agent.log_store.shipping_transports import retry_after_seconds
 from knarr.agent.log_store.sources import LogSource
-from knarr.kits.log_settings import LogEndpoint, LogSettings
+from knarr.logs.settings import LogEndpoint, LogSettings
 from polling import until
 
 from tests.log_shipping.receivers import PASSWORD, START, Node, certificates, source, tls_proxy

@@ -16,9 +16,9 @@ import pytest
 from knarr._core import LogFilter, VictoriaLogsQuery
 from knarr.agent.log_store.sources import LogSource
 from knarr.apiserver.log_search import victorialogs
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogSettings
 from knarr.kits.tasks import TaskSet
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogSettings
 from polling import eventually, until
 
 from tests.log_shipping.receivers import SECOND, START, Node, VictoriaLogs, source

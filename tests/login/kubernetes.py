@@ -13,7 +13,7 @@ import pytest
 from clusters import Cluster, eventually, free_port, run
 from etcds import etcd
 from knarr.cluster.config import settle
-from knarr.cluster.prepare import prepare
+from knarr.cluster.pki.prepare import prepare
 
 from . import admission_cases, cases
 from .provider import Provider, provider

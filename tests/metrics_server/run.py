@@ -18,7 +18,7 @@ from pathlib import Path
 from knarr.agent.daemons.containerd import pause_archive
 from knarr.kits.oci import add_file
 
-from bench.hosts import cluster_of
+from bench.harness.hosts import cluster_of
 from bench.processes import exit_on_sigterm
 from tests.cluster.hosts import HostCluster
 from tests.polling import eventually

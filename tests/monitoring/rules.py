@@ -15,7 +15,7 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from knarr.cluster.supervisor import RENEWAL_RETRY_SECONDS, RENEWAL_SECONDS_MAX
+from knarr.cluster.supervision.supervisor import RENEWAL_RETRY_SECONDS, RENEWAL_SECONDS_MAX
 
 RULES = Path(__file__).parents[2] / "deploy" / "monitoring" / "alerts.yaml"
 API, NODE = 'job="apiserver"', 'job="kubelet", metrics_path="/metrics"'

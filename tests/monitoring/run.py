@@ -27,7 +27,7 @@ from urllib.parse import quote
 from knarr.agent.daemons.containerd import pause_archive
 from knarr.kits.oci import add_file
 
-from bench.hosts import cluster_of
+from bench.harness.hosts import cluster_of
 from bench.processes import exit_on_sigterm
 from bench.programs import ROOT
 from deploy.images.build import busybox_files, find_busybox, shared_libraries

@@ -31,9 +31,9 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 import yaml
 from clusters import Cluster, eventually, free_port, run
 from etcds import Etcd, etcd
-from knarr.cluster import pki
 from knarr.cluster.config import write_private
-from knarr.kits.certificates import PEM
+from knarr.cluster.pki import host_certificates
+from knarr.kits.crypto.certificates import PEM
 from old_stores.dump import ADDRESS, WAIT_SECONDS, all_lists, call_etcd, get, resources, serving
 
 HERE = Path(__file__).parent
@@ -72,7 +72,9 @@ def populated(program: Path, data_dir: Path, *flags: str) -> Cluster:
     finally:
         command(program, "down", "--data-dir", data_dir)
     forever = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2000, 9999))
-    authority = pki.self_signed("kubernetes", pki.read_key(data_dir / "pki/ca.key"), *forever)
+    authority = host_certificates.self_signed(
+        "kubernetes", host_certificates.read_key(data_dir / "pki/ca.key"), *forever
+    )
     write_private(data_dir / "pki/ca.crt", authority.public_bytes(PEM))
     return master
 

@@ -23,7 +23,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
-from bench.http2 import Connection
+from bench.harness.http2 import Connection
 from bench.peer import APISERVER, ETCD, SCHEDULER, Peer
 from bench.programs import ROOT
 from tests.oracle.decisions import NAMESPACES, Object, case

@@ -11,7 +11,7 @@ from __future__ import annotations
 import socket
 import subprocess
 
-from knarr.kits import netns
+from knarr.kits.system import netns
 
 NODE, OTHER_NODE, ZONE = "this", "other", "zone-a"
 NODE_IP, OUTSIDE_IP, CLUSTER_CIDR, POD_CIDR = "192.0.2.10", "192.0.2.1", "10.244.0.0/16", "10.244.1.0/24"

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench import results
-from bench.results import Figure, Origin
+from bench.harness import results
+from bench.harness.results import Figure, Origin
 from tools.gen_results import fill
 
 PAGE = "before\n<!-- results: {} -->\nstale\n<!-- /results -->\nafter\n"

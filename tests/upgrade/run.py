@@ -25,7 +25,7 @@ import raft_port
 from clusters import KNARR, eventually
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from knarr.kits.certificates import PEM, make_key, pem_of_key
+from knarr.kits.crypto.certificates import PEM, make_key, pem_of_key
 from machines import WAIT_SECONDS, Machine
 from writers import Writers
 

@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING, Any
 from knarr.client import Connection, HttpClient, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
-from knarr.kits.quantity import amount, whole
 from knarr.kits.tasks import Latch, TaskFailure, TaskSet, describe_error, report_healthy
-from knarr.network import links, masquerade
+from knarr.kits.text.quantity import amount, whole
+from knarr.network.linux import links
 from knarr.network.nft import NftError
+from knarr.network.pod_routes import masquerade
 
 from .config import AgentConfig, instance_id
 from .credentials import Credentials

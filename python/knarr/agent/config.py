@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
-from knarr.kits.log_settings import LogSettings
-from knarr.kits.paths import short_id
+from knarr.kits.system.paths import short_id
+from knarr.logs.settings import LogSettings
 
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""

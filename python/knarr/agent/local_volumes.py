@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits import tree
-from knarr.kits.paths import make_directory, sync_directory, write_atomic
+from knarr.kits.system.paths import make_directory, sync_directory, write_atomic
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ import signal
 from collections.abc import Callable, Sequence
 
 from knarr.client import Connection, load_kubeconfig
-from knarr.kits.memory import release_memory
+from knarr.kits.system.memory import release_memory
 
 from .agent import Agent, CompanionTask
 from .config import SHUTDOWN_SIGNAL, AgentConfig

@@ -11,9 +11,9 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from knarr.apiserver import openapi, openapi_custom
-from knarr.apiserver.definitions import schema_of
-from knarr.apiserver.type_tables import table
+from knarr.apiserver.crds.definitions import schema_of
+from knarr.apiserver.openapi import custom_schemas, documents
+from knarr.apiserver.openapi.type_tables import table
 from knarr.errors import StatusError
 
 if TYPE_CHECKING:
@@ -117,14 +117,14 @@ class Schemas:
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Json]) -> None:
         self._schema_of = schema_of
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
-        self._types = openapi.Schemas(2, own, table("types")["types"], {})
+        self._types = documents.Schemas(2, own, table("types")["types"], {})
 
     def of(self, kind: Kind) -> Json:
         if "custom" not in kind:
             definitions = self._types.schemas([kind["type"]])
             return inline(definitions[kind["type"]], definitions)
         schema = self._schema_of(kind)
-        metadata = f"{openapi_custom.META}ObjectMeta"
+        metadata = f"{custom_schemas.META}ObjectMeta"
         definitions = self._types.schemas([metadata])
         properties = schema.get("properties", {}) | {
             "apiVersion": {"type": "string"},

@@ -16,23 +16,23 @@ from knarr.admission import configured_plugins
 from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.audit import AuditOptions
-from knarr.apiserver.definitions import Definitions
+from knarr.apiserver.crds.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
 from knarr.apiserver.health import HealthChecks
 from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
-from knarr.apiserver.leading import Leading
+from knarr.apiserver.leader_tasks import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.quota import MasterQuota, SharedQuota
 from knarr.apiserver.shares import ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
-from knarr.client.encryption_file import KeyFile
-from knarr.client.scheduler_file import configured
 from knarr.errors import OpenError, StatusError
+from knarr.files.encryption_file import KeyFile
+from knarr.files.scheduler_file import configured
 from knarr.kits import process_metrics
-from knarr.kits.log_settings import LogSettings
+from knarr.kits.crypto.pem import blocks
 from knarr.kits.package_files import package_file
-from knarr.kits.pem import blocks
+from knarr.logs.settings import LogSettings
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit.backend import Backend

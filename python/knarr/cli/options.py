@@ -7,9 +7,10 @@ from typing import Any
 
 import click
 
-from knarr.cluster import config_file, notify, settings, startup
 from knarr.cluster.config import Config, checked_path, default_data_dir, settle
-from knarr.cluster.settings import Setting
+from knarr.cluster.settings import config_file, declarations, startup
+from knarr.cluster.settings.declarations import Setting
+from knarr.cluster.supervision import notify
 
 Function = Callable[..., Any]
 CONFIG_PATH = "knarr.config"  # the key of --config in click's context
@@ -35,7 +36,7 @@ def data_dir(function: Function) -> Function:
         callback=keep_path,
         help=f"A YAML file with settings, named like the flags.  [default: {config_file.DEFAULT_PATH}]",
     )(function)
-    text = f"{settings.DATA_DIR.help}  [default: {default_data_dir()}]"
+    text = f"{declarations.DATA_DIR.help}  [default: {default_data_dir()}]"
     return click.option("--data-dir", metavar="DIR", callback=directory, help=text)(function)
 
 
@@ -43,7 +44,7 @@ def option_of(setting: Setting) -> Function:
     """The flag of a setting. If it is not used, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
-        items = tuple(item for each in given for item in settings.split_items(each))
+        items = tuple(item for each in given for item in declarations.split_items(each))
         # an empty name is an unset variable, which validation must see
         return given if setting.key == "tls-san" and "" in given else items
 
@@ -67,17 +68,17 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
 
 def store_files(function: Function) -> Function:
     """How to use the etcd of --store."""
-    return with_options(function, settings.STORE_ACCESS)
+    return with_options(function, declarations.STORE_ACCESS)
 
 
 def joining(function: Function) -> Function:
     """Which cluster to join, and as what."""
-    return with_options(function, settings.JOIN)
+    return with_options(function, declarations.JOIN)
 
 
 def cluster(function: Function) -> Function:
     """The settings of a host."""
-    return with_options(function, settings.HOST)
+    return with_options(function, declarations.HOST)
 
 
 def warn(text: str) -> None:

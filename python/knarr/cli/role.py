@@ -9,8 +9,8 @@ import resource
 import sys
 from collections.abc import Callable
 
-from knarr.cluster import notify
 from knarr.cluster.refusal import HINTS, Refusal, refused_by_machine
+from knarr.cluster.supervision import notify
 from knarr.kits.log_format import log_to_stderr
 
 # GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create

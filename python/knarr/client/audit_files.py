@@ -13,9 +13,9 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
-from knarr.client import kube_file
-from knarr.client.kube_file import KubeFile, KubeFileError, OneOf, Required, Steps, Unsupported
 from knarr.client.kubeconfig_file import ConfigError
+from knarr.files import kube_file
+from knarr.files.kube_file import KubeFile, KubeFileError, OneOf, Required, Steps, Unsupported
 
 if TYPE_CHECKING:
     from knarr._core import Transport

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from knarr.client.errors import InputError
 from knarr.client.jsonpath import JsonPath, OutOfBounds, PathError, relaxed
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 
 Test = Callable[[Mapping[str, Any]], bool]
 

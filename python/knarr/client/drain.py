@@ -16,7 +16,7 @@ from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.client.workloads import PODS
-from knarr.kits.gofmt import duration
+from knarr.kits.text.gofmt import duration
 
 DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
 

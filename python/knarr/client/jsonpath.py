@@ -6,7 +6,7 @@ import re
 from typing import Any, Final
 
 from knarr.codec import json_dumps
-from knarr.kits.gofmt import ordered, plain, type_name
+from knarr.kits.text.gofmt import ordered, plain, type_name
 from knarr.values import JsonPath as Template
 
 _RELAXED: Final = re.compile(r"\{\.?([^{}]+)\}|\.?([^{}]+)")

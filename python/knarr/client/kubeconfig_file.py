@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from knarr.client.documents import check_types, documents
+from knarr.files.documents import check_types, documents
 
 #: The lists of a kubeconfig, and the name under which each entry has its content.
 SECTIONS: Final = {"clusters": "cluster", "contexts": "context", "users": "user"}

@@ -14,7 +14,7 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
-from knarr.kits.log_query import SEARCH_PATH, LogQuery, parse_time
+from knarr.logs.query import SEARCH_PATH, LogQuery, parse_time
 from knarr.values import duration_seconds
 
 Moment = str | float | timedelta | datetime

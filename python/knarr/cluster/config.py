@@ -19,14 +19,22 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import backup_settings, config_file, log_config, registration, security, settings, stores
 from knarr.cluster.address import default_node_ip
-from knarr.cluster.backup_s3_settings import is_url
-from knarr.cluster.config_checks import checked, parsed_port_range
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import flag_of
-from knarr.kits.paths import make_directory, write_atomic
+from knarr.cluster.settings import (
+    backup_settings,
+    config_file,
+    declarations,
+    log_config,
+    registration,
+    security,
+    store_settings,
+)
+from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.settings.validation import checked, parsed_port_range
+from knarr.kits.system.paths import make_directory, write_atomic
 
 FORMAT = 1  # format of the data directory: incremented when an older version could not work with it
 NODE_PREFIX = 24
@@ -205,11 +213,11 @@ class Config:
 
     def shared(self) -> dict[str, Any]:
         """The settings that all hosts of a cluster share, by field."""
-        return {name: getattr(self, name) for name in settings.SHARED}
+        return {name: getattr(self, name) for name in declarations.SHARED}
 
     def differing_flags(self, other: Config) -> list[str]:
         """The flags whose values differ in `other`."""
-        names = (each.field for each in settings.HOST)
+        names = (each.field for each in declarations.HOST)
         edited = security.edited_fields(self, other)
         return [flag_of(name) for name in names if getattr(self, name) != getattr(other, name) or name in edited]
 
@@ -255,7 +263,7 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     directory = resolved(data_dir)
     saved = remembered(directory)
     values = dict(saved)
-    stores.refuse_move(directory, values, given)
+    store_settings.refuse_move(directory, values, given)
     if "file_fields" in given:
         forget_file_values(values, given["file_fields"])
     if given.get("node_ip") is not None:
@@ -264,8 +272,8 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         {key: value for key, value in given.items() if is_given(value) and (key, value) != ("node_ip", "auto")}
     )
     values["data_dir"] = directory
-    for setting in settings.SECURITY:
-        if values.get(setting.field) in (settings.OFF, (settings.OFF,)):
+    for setting in declarations.SECURITY:
+        if values.get(setting.field) in (declarations.OFF, (declarations.OFF,)):
             del values[setting.field]
     if not given.get("cri") and given.get("runtime") in ("docker", "hollow"):
         values["cri"] = None
@@ -274,7 +282,7 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     values.setdefault("node_name", socket.gethostname().split(".")[0].lower())
     if "node_ip" not in values:
         values.update(node_ip=default_node_ip(), node_ip_detected=True)
-    for setting in settings.HOST:
+    for setting in declarations.HOST:
         is_path = setting.type == "path" or (setting.type == "location" and not is_url(values.get(setting.field)))
         if is_path and values.get(setting.field) is not None:
             values[setting.field] = checked_path(f"--{setting.key}", values[setting.field])
@@ -299,7 +307,7 @@ def with_defaults(config: Config, fields: Sequence[str]) -> Config:
 def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
     """Drop the saved values that the configuration file had or has now, so that a removed key gets its default."""
     saved.pop("overridden", None)
-    kept = settings.kept_fields(joined=bool(saved.get("join")))
+    kept = declarations.kept_fields(joined=bool(saved.get("join")))
     for name in (*saved.pop("file_fields", ()), *file_fields):
         if name == "node_ip":
             saved["node_ip_detected"] = True

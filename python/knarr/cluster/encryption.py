@@ -9,15 +9,15 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from knarr.client import encryption_file
 from knarr.client.errors import ApiError
+from knarr.cluster.api.admin_client import call, failing_as
 from knarr.cluster.config import Config
-from knarr.cluster.health import call, failing_as
-from knarr.cluster.key_file import check_directory, key_file, reporting_file_errors
+from knarr.cluster.pki.key_file import check_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
+from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
-from knarr.kits.paths import make_directory
+from knarr.kits.system.paths import make_directory
 
 PATH = "/knarr/v1/encryption"
 STEP_SECONDS_MAX = 600.0  # without progress; a purge takes as long as a snapshot

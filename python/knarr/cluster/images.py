@@ -25,7 +25,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
-from knarr.kits.references import is_reference
+from knarr.kits.text.image_references import is_reference
 
 NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LOOK_SECONDS = 0.2

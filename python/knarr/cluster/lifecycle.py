@@ -17,13 +17,14 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import failures, notify, stores, systemd
 from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, load, remembered, write_private
-from knarr.cluster.failures import forget_refusal as forget_refusal
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
-from knarr.cluster.supervisor import (
+from knarr.cluster.settings import store_settings
+from knarr.cluster.supervision import failures, notify, systemd
+from knarr.cluster.supervision.failures import forget_refusal as forget_refusal
+from knarr.cluster.supervision.supervisor import (
     ROLES,
     STOP_SECONDS_MAX,
     Supervisor,
@@ -33,9 +34,9 @@ from knarr.cluster.supervisor import (
     locked,
     role_of,
 )
-from knarr.cluster.supervisor import supervisor_of as supervisor_of
-from knarr.cluster.unit import save_proxies
-from knarr.kits.process import KILL_SECONDS_MAX, Process
+from knarr.cluster.supervision.supervisor import supervisor_of as supervisor_of
+from knarr.cluster.supervision.systemd_unit import save_proxies
+from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 
 DOWN_SECONDS_MAX = 90.0
 
@@ -115,7 +116,7 @@ def up_detached(config: Config, say: Callable[[str], None]) -> None:
 def begin(config: Config) -> None:
     """Check for problems that would occur later, then create what the roles need. The imports here are local, because a
     detached supervisor does not need them and should not load them."""
-    from knarr.cluster.prepare import prepare
+    from knarr.cluster.pki.prepare import prepare
 
     def check_store() -> None:
         from knarr.cluster import store_guard
@@ -137,7 +138,8 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
     """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
 
     def check_host() -> None:
-        from knarr.cluster import checks, key_file
+        from knarr.cluster import checks
+        from knarr.cluster.pki import key_file
 
         key_file.check_key_file(config)
         checks.enforce(config, say)
@@ -146,10 +148,10 @@ def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
         raise Refusal(
             f"a cluster already runs in {config.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
-    stores.refuse(config)
+    store_settings.refuse(config)
     refuse_abandoning_pods(config)
     if config.real and os.geteuid() == 0 and shutil.which("ip"):  # the checks below report if one is missing
-        from knarr.cluster import node_netns
+        from knarr.cluster.supervision import node_netns
 
         node_netns.refuse(config)
     if config.paths.run.exists():
@@ -172,7 +174,7 @@ def refuse_abandoning_pods(config: Config) -> None:
         changed.append("--cri")
     if not changed:
         return
-    from knarr.cluster import node_netns
+    from knarr.cluster.supervision import node_netns
 
     if (namespace := node_netns.find(before)) is not None:
         os.close(namespace)
@@ -219,7 +221,7 @@ def supervise_detached(config: Config, writer: int) -> None:
 
 def fork_supervisor(config: Config, say: Callable[[str], None]) -> None:
     """Start a supervisor in the background, and wait until the cluster serves. Raises Refusal."""
-    from knarr.cluster.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
+    from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
 
     reader, writer = os.pipe2(os.O_CLOEXEC)
     child = os.fork()
@@ -245,7 +247,7 @@ def fork_supervisor(config: Config, say: Callable[[str], None]) -> None:
 
 def await_supervisor(config: Config, say: Callable[[str], None], supervisor: Process | None) -> None:
     """Wait until the cluster serves under a supervisor that is not our child. Raises SupervisorEnded, Refusal."""
-    from knarr.cluster.readiness import await_ready
+    from knarr.cluster.status.readiness import await_ready
 
     def announced() -> bool:
         if supervisor is None or not supervisor.alive():
@@ -323,7 +325,7 @@ def hear(reader: int, config: Config) -> bool:
 
 def down(config: Config, say: Callable[[str], None]) -> None:
     """Stop the servers, then remove the pods and the node's network. Idempotent."""
-    from knarr.cluster import node_netns
+    from knarr.cluster.supervision import node_netns
 
     with ExitStack() as stack:
         # before the processes that keep the namespace alive end
@@ -367,7 +369,7 @@ def end_node(config: Config, node: int | None, say: Callable[[str], None]) -> No
     """Remove the pods and finally the network, which marks their network namespace. node: a descriptor of that
     namespace."""
     from knarr.agent import AgentError, remove_node
-    from knarr.cluster import node_netns
+    from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
 
     if node is None and node_netns.recorded(config) is not None:
@@ -388,7 +390,7 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
     """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if there is
     nothing of it in this network namespace."""
     from knarr.agent import end_lost_node
-    from knarr.cluster import node_netns
+    from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
 
     node = node_netns.lost_node(directory) if os.geteuid() == 0 else ""
@@ -414,14 +416,14 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
 
 def status(config: Config) -> dict[str, Any]:
     """An alias of `status.status`."""
-    from knarr.cluster.status import status
+    from knarr.cluster.status.host_status import status
 
     return status(config)
 
 
 def problem(found: dict[str, Any]) -> Refusal | None:
     """An alias of `status.problem`."""
-    from knarr.cluster.status import problem
+    from knarr.cluster.status.host_status import problem
 
     return problem(found)
 

@@ -8,11 +8,11 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from knarr.client.errors import ApiError
+from knarr.cluster.api.admin_client import SECONDS_MAX, call, failing_as
 from knarr.cluster.config import Config
-from knarr.cluster.config_checks import NODES_BITS_MAX
-from knarr.cluster.health import SECONDS_MAX, call, failing_as
 from knarr.cluster.refusal import Refusal
-from knarr.network.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
+from knarr.cluster.settings.validation import NODES_BITS_MAX
+from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
 from knarr.network.values import ignore, parse_address, parse_each, parse_network
 
 Object = dict[str, Any]

@@ -1,5 +1,5 @@
-"""The earlier home of `knarr.kits.process.Process`, for programs that import it from here."""
+"""The earlier home of `knarr.kits.system.process.Process`, for programs that import it from here."""
 
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 
 __all__ = ["Process"]

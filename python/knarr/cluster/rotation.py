@@ -16,14 +16,13 @@ from typing import Any
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
-from knarr.cluster import keyring, rotation_state, tokens
+from knarr.cluster.api.admin_client import call, failing_as, failing_tasks
 from knarr.cluster.config import Config
-from knarr.cluster.group import group
-from knarr.cluster.health import call, failing_as, failing_tasks
-from knarr.cluster.prepare import alone
-from knarr.cluster.refusal import Refusal
-from knarr.cluster.registration import CONTROL_PLANE
-from knarr.cluster.rotation_state import (
+from knarr.cluster.hosts import tokens
+from knarr.cluster.hosts.membership import group
+from knarr.cluster.pki import keyring, rotation_state
+from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.rotation_state import (
     ANNOTATION,
     CA,
     FIELD,
@@ -37,9 +36,11 @@ from knarr.cluster.rotation_state import (
     TRUSTED,
     Rotation,
 )
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import wait_until
+from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
-from knarr.kits.pem import key_id_of_secret
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
 FOLLOWED = "followed"  # in the Secret: SERIAL:TIME, since when all have followed the stage `renewed`

@@ -7,10 +7,11 @@ import os
 import re
 from contextlib import suppress
 
-from knarr.cluster import backup_state, group_record, masters, peers
+from knarr.cluster.api import group_record, masters, peers
+from knarr.cluster.api.group_record import Record
+from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
-from knarr.cluster.cures import JOIN_AS_MASTER
-from knarr.cluster.group_record import Record
+from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
 from knarr.cluster.refusal import Refusal
 
 REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"

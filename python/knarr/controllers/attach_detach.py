@@ -23,7 +23,7 @@ from knarr.controllers.runtime.declare import Controller, Question, Views, Watch
 from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
-from knarr.kits.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
+from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
 
 ATTACHMENTS: Final = Resource("storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", namespaced=False)
 DRIVERS: Final = Resource("storage.k8s.io", "v1", "csidrivers", "CSIDriver", namespaced=False)

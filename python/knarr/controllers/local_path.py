@@ -38,7 +38,7 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
-from knarr.kits.quantity import amount
+from knarr.kits.text.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"

@@ -44,7 +44,7 @@ from knarr.controllers.runtime.declare import Controller, Identity, Question, Vi
 from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, format_time, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself
-from knarr.kits.quantity import amount, quantity
+from knarr.kits.text.quantity import amount, quantity
 
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"

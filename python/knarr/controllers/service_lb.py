@@ -5,7 +5,7 @@
 
 Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. An
 annotation of each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If one of them
-comes later, the Service loses only that node. Each node's proxy checks all this again (knarr.network.port_owners).
+comes later, the Service loses only that node. Each node's proxy checks all this again (port_owners.py).
 
 Services with a loadBalancerClass are ignored. One that is being deleted is not: its spec can still change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.

@@ -17,7 +17,7 @@ from knarr.controllers.runtime.declare import Controller, Question, Unanswered, 
 from knarr.controllers.runtime.objects import SECRETS, SERVICE_ACCOUNTS, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
-from knarr.kits.pem import key_id_of_secret
+from knarr.kits.crypto.pem import key_id_of_secret
 
 TYPE: Final = "kubernetes.io/service-account-token"
 _NAME: Final = "kubernetes.io/service-account.name"

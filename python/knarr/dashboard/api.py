@@ -16,7 +16,7 @@ from knarr.dashboard.overview import Overview
 from knarr.dashboard.sources import Polled, Sources
 from knarr.dashboard.tables import Ordering, Table
 from knarr.diagnosis import diagnose, diagnose_all
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 ROWS_MAX: Final = 500  # in one response
 _FINDINGS_MAX: Final = 100

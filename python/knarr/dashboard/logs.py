@@ -10,7 +10,7 @@ from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
 from knarr.client.protocol import Object
 from knarr.client.workloads import PODS
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 TAIL_LINES: Final = 1000
 LINE_BYTES_MAX: Final = 4096

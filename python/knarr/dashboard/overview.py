@@ -16,7 +16,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.workloads import NODES, PODS
 from knarr.dashboard.mirror import Mirror
 from knarr.dashboard.sources import Polled, Throttled, error_json
-from knarr.kits.quantity import quantity
+from knarr.kits.text.quantity import quantity
 
 _NODE_METRICS: Final = Resource("metrics.k8s.io", "v1beta1", "nodes", "NodeMetrics", namespaced=False)
 _ENDPOINT_SLICES: Final = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")

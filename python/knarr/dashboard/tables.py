@@ -17,7 +17,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.dashboard.mirror import Mirror
 from knarr.dashboard.sources import Throttled
-from knarr.kits.quantity import quantity
+from knarr.kits.text.quantity import quantity
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 _PLAIN_COLUMNS: Final = [{"name": "Name"}, {"name": "Age"}]  # for an aggregated API that serves no tables

@@ -20,7 +20,7 @@ from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
 from knarr.diagnosis.wording import command, counted
-from knarr.kits.human_time import duration
+from knarr.kits.text.human_time import duration
 
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing")

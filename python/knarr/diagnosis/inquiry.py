@@ -23,7 +23,7 @@ from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.report import Finding, ObjectRef, Severity
 from knarr.diagnosis.wording import printable
-from knarr.kits.human_time import duration
+from knarr.kits.text.human_time import duration
 
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30

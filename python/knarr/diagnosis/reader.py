@@ -21,7 +21,7 @@ from knarr.codec import json_loads
 from knarr.diagnosis.objects import CONFIG_MAPS, EVENTS, SECRETS, at, name_of, namespace_of, seconds_of, uid_of
 from knarr.diagnosis.pod_index import Pod, PodIndex
 from knarr.diagnosis.wording import listed, shortened
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 from knarr.values import selector_text
 
 #: What `get` returns for an object that does not exist.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 
 BUSY_SHARE_MIN = 0.1
 """Processes count as busy if they worked for this part of a period. A loop that only retries stays below it."""

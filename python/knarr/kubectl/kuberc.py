@@ -13,7 +13,7 @@ from itertools import pairwise, takewhile
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from knarr.client.documents import check_types, documents
+from knarr.files.documents import check_types, documents
 from knarr.kubectl.errors import Unprefixed
 from knarr.kubectl.flags import Flag, Line
 

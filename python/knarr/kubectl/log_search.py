@@ -8,11 +8,11 @@ from typing import Final
 
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, nanoseconds, pod_or_workload, search
 from knarr.client.wire import each
-from knarr.kits.log_query import COMPONENTS, LogQuery
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.remote.streams import put
 from knarr.kubectl.session import Session
+from knarr.logs.query import COMPONENTS, LogQuery
 
 #: Each of them turns the command into a search.
 SEARCH_FLAGS: Final = (

@@ -10,7 +10,7 @@ from typing import Final
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
-from knarr.cluster.masters import addresses, api_address
+from knarr.cluster.api.masters import addresses, api_address
 from knarr.load.host import is_here
 from knarr.load.leader import members
 

@@ -6,8 +6,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from knarr.client.own_files import Builder, FileError, is_null, syntax_trees
 from knarr.codec import YamlNode
+from knarr.files.own_files import Builder, FileError, is_null, syntax_trees
 
 # The types of YAML 1.1, without numbers in base 60.
 _BOOLEAN: Final = "yes|Yes|YES|no|No|NO|true|True|TRUE|false|False|FALSE|on|On|ON|off|Off|OFF"

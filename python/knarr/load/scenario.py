@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from knarr.client.kubeconfig import nearest
-from knarr.client.own_files import Fields, FileError
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
+from knarr.files.own_files import Fields, FileError
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.load.reading import read
 from knarr.values import duration_seconds

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 
 from knarr.network.attachments import Attachment
-from knarr.network.links import batch, ip, ip_json, links
+from knarr.network.linux.links import batch, ip, ip_json, links
 
 log = logging.getLogger("knarr.network")
 

@@ -31,7 +31,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from knarr.network.links import LINK, ip, links
+from knarr.network.linux.links import LINK, ip, links
 
 SOCKET = "knarr-node"
 ALIAS_BYTES_MAX = 255

@@ -19,12 +19,12 @@ from ipaddress import ip_address, ip_network
 from pathlib import Path
 
 from knarr import _core
-from knarr.network.conntrack import stale
 from knarr.network.elements import Difference, Elements
-from knarr.network.link_monitor import LinkMonitor
-from knarr.network.links import LINK, ip, ip_json, links
+from knarr.network.linux.conntrack import stale
+from knarr.network.linux.links import LINK, ip, ip_json, links
 from knarr.network.nft import Nft, Table, forget_flows
-from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP
+from knarr.network.pod_routes.link_monitor import LinkMonitor
+from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Key, Service
 
 PORT = 53

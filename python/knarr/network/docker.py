@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import shlex
 
-from knarr.network.links import iptables
+from knarr.network.linux.links import iptables
 
 CHAIN = "DOCKER-USER"
 COMMENT = "knarr pods"

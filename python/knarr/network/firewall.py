@@ -12,10 +12,10 @@ import re
 from collections.abc import Mapping, Sequence
 from functools import cache
 
-from knarr.kits.paths import short_id
+from knarr.kits.system.paths import short_id
 from knarr.network import docker
 from knarr.network.elements import MASQUERADE
-from knarr.network.links import iptables, run
+from knarr.network.linux.links import iptables, run
 from knarr.network.nft import Nft
 
 log = logging.getLogger("knarr.network")

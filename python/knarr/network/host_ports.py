@@ -11,7 +11,7 @@ import time
 from collections.abc import Sequence
 
 from knarr.network.attachments import POD_LINK, Attachment
-from knarr.network.links import iptables, links, run
+from knarr.network.linux.links import iptables, links, run
 
 log = logging.getLogger("knarr.network")
 

@@ -17,8 +17,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import cache, cached_property, partial
 
-from knarr.kits.memory import release_memory
-from knarr.network import conntrack, netlink
+from knarr.kits.system.memory import release_memory
 from knarr.network.elements import (
     AFFINITY_PREFIX,
     MASQUERADE,
@@ -32,9 +31,10 @@ from knarr.network.elements import (
     difference,
     split_by_port,
 )
-from knarr.network.nft_monitor import Monitor
-from knarr.network.policies import NAMED
-from knarr.network.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.linux import conntrack, netlink
+from knarr.network.linux.nft_monitor import Monitor
+from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.policy.policies import NAMED
 from knarr.network.services import AFFINITY_SECONDS
 
 log = logging.getLogger("knarr.network")

@@ -11,19 +11,21 @@ from typing import Any
 
 from knarr.client import Client
 from knarr.kits.tasks import Latch, supervise
-from knarr.network import bridge, dns, firewall, kernel, nft, pod_ranges
+from knarr.network import bridge, dns, firewall, nft
 from knarr.network.attachments import LocalPod, LocalPods
-from knarr.network.enforcer import Enforcer, NetworkError
 from knarr.network.host_ports import HostPorts
-from knarr.network.host_scanner import HostScanner
-from knarr.network.link_monitor import LinkMonitor
-from knarr.network.listeners import Socket
-from knarr.network.masquerade import MasqueradeTable
-from knarr.network.proxy import Proxy
-from knarr.network.reach import PodRoutes
+from knarr.network.linux import kernel
+from knarr.network.linux.listeners import Socket
+from knarr.network.pod_routes import pod_ranges
+from knarr.network.pod_routes.link_monitor import LinkMonitor
+from knarr.network.pod_routes.masquerade import MasqueradeTable
+from knarr.network.pod_routes.node_watch import PodRoutes
+from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP
+from knarr.network.policy.enforcer import Enforcer, NetworkError
 from knarr.network.reconcile import reconcile
-from knarr.network.rtnetlink import ADDRESS_GROUP, LINK_GROUP, ROUTE_GROUP
-from knarr.network.service_routes import ServiceRoutes
+from knarr.network.service_proxy.host_scanner import HostScanner
+from knarr.network.service_proxy.proxy import Proxy
+from knarr.network.service_proxy.service_routes import ServiceRoutes
 from knarr.network.services import Object
 from knarr.network.values import Warn
 from knarr.network.watches import NAMESPACES, Record, Watch

@@ -3,11 +3,12 @@ stops, so that connections survive a restart."""
 
 from __future__ import annotations
 
-from knarr.network import firewall, routing
+from knarr.network import firewall
 from knarr.network.dns import DnsTable
-from knarr.network.links import remove_link
+from knarr.network.linux.links import remove_link
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
-from knarr.network.port_guard import PortGuardTable
+from knarr.network.pod_routes import routing
+from knarr.network.policy.port_guard import PortGuardTable
 
 
 def remove_network() -> None:

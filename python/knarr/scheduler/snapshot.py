@@ -15,7 +15,7 @@ from knarr.api._names import complete
 from knarr.api.core.v1 import node as node_kind
 from knarr.api.core.v1 import pod as pod_kind
 from knarr.client.errors import Forbidden
-from knarr.client.scheduler_file import configured
+from knarr.files.scheduler_file import configured
 from knarr.scheduler.plan import Evicted, Explanation, Plan, Report
 from knarr.scheduler.plugins import Caller, Given, Plugin
 from knarr.scheduler.workloads import Priorities, expand, is_workload

@@ -10,7 +10,7 @@ from typing import Any
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, Moment, nanoseconds, pod_or_workload, search
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 from knarr.sdk.kinds import ALL, Kinds, selector
 
 

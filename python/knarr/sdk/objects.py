@@ -9,10 +9,10 @@ from typing import Any
 from yaml.nodes import Node
 from yaml.representer import Representer, SafeRepresenter
 
-from knarr.client.documents import SUFFIXES, documents, flatten, manifest_files
 from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import nearest
+from knarr.files.documents import SUFFIXES, documents, flatten, manifest_files
 
 
 class Object(dict[str, Any]):

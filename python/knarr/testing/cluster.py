@@ -29,14 +29,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from knarr.apiserver import ApiServer, Options
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
-from knarr.cluster import kubeconfig, pki
 from knarr.cluster.config import Config
+from knarr.cluster.pki import host_certificates, kubeconfig
 from knarr.controllers import load
 from knarr.controllers.runtime import RunConfig
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.main import serve
 from knarr.kits import clock
-from knarr.kits.certificates import Leaf
+from knarr.kits.crypto.certificates import Leaf
 from knarr.sdk.client import Client
 from knarr.sdk.sync import SyncClient
 
@@ -200,11 +200,11 @@ class Cluster:
     def _prepare(self, folder: Path) -> Config:
         config = Config(str(folder), "none", _HOST, 0)
         config.paths.pki.mkdir(mode=0o700, parents=True, exist_ok=True)
-        authority, key = pki.ensure_authority(config.paths.pki)
-        pki.ensure_token_key(config.paths.pki)
+        authority, key = host_certificates.ensure_authority(config.paths.pki)
+        host_certificates.ensure_token_key(config.paths.pki)
         for leaf in _LEAVES:
-            pki.ensure_leaf(config.paths.pki, leaf, authority, key)
-        pki.ensure_front_proxy(config.paths.pki, authority, key)
+            host_certificates.ensure_leaf(config.paths.pki, leaf, authority, key)
+        host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 
     def _begin(self, config: Config) -> None:

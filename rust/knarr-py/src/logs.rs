@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedStr;
 use pyo3::types::{PyBytes, PyDict};
 
-/// The attributes of `knarr.kits.log_query.LogQuery` that a node needs.
+/// The attributes of `knarr.logs.query.LogQuery` that a node needs.
 #[derive(FromPyObject)]
 struct PyQuery {
     namespace: String,

@@ -10,7 +10,7 @@ import pytest
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.server.handlers import Chunks
-from knarr.kits.log_settings import LogSettings
+from knarr.logs.settings import LogSettings
 from polling import until
 
 from .node import NODE, TestNode, config_for, own_containerd

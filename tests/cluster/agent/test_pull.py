@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 from knarr.agent.images.registries import FILE
 from knarr.agent.runtime import SandboxSpec
-from knarr.cluster.pki import ensure_authority
-from knarr.kits.certificates import PEM, Leaf, make_key, pem_of_key, sign
+from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
 from .node import TestNode, images, own_containerd
 

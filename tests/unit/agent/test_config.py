@@ -28,8 +28,8 @@ from knarr.agent.pods.podspec import (
 from knarr.agent.pods.resources import container_limits, oom_score, pod_limits, qos_class
 from knarr.agent.pods.security import container_security
 from knarr.agent.runtime import Container, ContainerState, Image
-from knarr.kits.gofmt import quoted
-from knarr.kits.quantity import milli, quantity, whole
+from knarr.kits.text.gofmt import quoted
+from knarr.kits.text.quantity import milli, quantity, whole
 
 
 def make(container: dict[str, Any] | None = None, **spec: Any) -> dict[str, Any]:

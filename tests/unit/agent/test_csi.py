@@ -31,8 +31,8 @@ from knarr.agent.volumes.csi.node_info import CSI_NODES, NODE_IDS, NODES, announ
 from knarr.agent.volumes.csi.volume import DRIVERS, SECRETS
 from knarr.client import ConnectionFailed, HttpClient, NotFound, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
-from knarr.kits.csi_names import attachment_name
 from knarr.kits.tasks import TaskSet
+from knarr.kits.text.csi_names import attachment_name
 from polling import DEADLINE_SECONDS, until
 
 NUMBERS = itertools.count()

@@ -28,7 +28,7 @@ from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.runtime.cri import container_config, sandbox_config
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.volumes import Context, PodVolumes, Token, unused
-from knarr.kits.quantity import quantity
+from knarr.kits.text.quantity import quantity
 
 from tests.kubelet.cases import all_cases
 from tests.kubelet.cases.base import HOST, IMAGES, NAMESPACE, NODE, NODE_IP, OBJECTS, POD_IP, RESOLV_CONF, SCRATCH, TIME

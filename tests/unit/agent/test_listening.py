@@ -9,7 +9,7 @@ import pytest
 from knarr.agent.host import kubelet_directories
 from knarr.agent.node import used_ports
 from knarr.agent.runtime import Container, ContainerState
-from knarr.network.listeners import Socket, parse_listeners
+from knarr.network.linux.listeners import Socket, parse_listeners
 
 TCP = """  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
    0: 00000000:0016 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1

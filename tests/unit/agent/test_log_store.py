@@ -23,8 +23,8 @@ from knarr.agent.log_store.sources import owners
 from knarr.agent.node.pressure import THRESHOLDS, Seen
 from knarr.agent.runtime import ContainerState
 from knarr.agent.server.logs import normal_time
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogSettings
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogSettings
 from polling import eventually, until
 
 GIB = 1 << 30

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.apiserver import custom
-from knarr.cluster.pki import ensure_authority
-from knarr.kits.certificates import PEM
+from knarr.apiserver.crds import custom_kinds
+from knarr.cluster.pki.host_certificates import ensure_authority
+from knarr.kits.crypto.certificates import PEM
 
 NOW = "2026-01-01T00:00:00Z"
 NO_CONFLICTS = {
@@ -38,8 +38,8 @@ def definition(
     }
 
 
-def settled(given: dict[str, Any], others: list[custom.Summary]) -> dict[str, Any]:
-    status = custom.established(given, others, NOW)
+def settled(given: dict[str, Any], others: list[custom_kinds.Summary]) -> dict[str, Any]:
+    status = custom_kinds.established(given, others, NOW)
     assert status is not None
     return given | {"status": given["status"] | status}
 
@@ -60,14 +60,14 @@ def test_free_names_are_accepted() -> None:
 
 def test_taken_names_are_shown() -> None:
     first = settled(definition(short=("bo",)), [])
-    second = settled(definition("ships", "Boat", ("bo", "sh")), [custom.summary(first)])
+    second = settled(definition("ships", "Boat", ("bo", "sh")), [custom_kinds.summary(first)])
     accepted, established = second["status"]["conditions"]
     assert (accepted["status"], accepted["reason"]) == ("False", "ListKindConflict")
     assert accepted["message"] == '"BoatList" is already in use'
     assert (established["status"], established["reason"]) == ("False", "NotAccepted")
     assert second["status"]["acceptedNames"] == {"plural": "ships"}
     # another group's names are its own
-    elsewhere = custom.summary(first)._replace(group="river.example")
+    elsewhere = custom_kinds.summary(first)._replace(group="river.example")
     assert settled(definition("ships", "Boat", ("bo",)), [elsewhere])["status"]["conditions"][0]["status"] == "True"
 
 
@@ -82,8 +82,8 @@ names = st.sampled_from(["a", "b", "c"])
 def test_a_name_has_one_owner(wanted: list[tuple[str, str, list[str]]]) -> None:
     made: list[dict[str, Any]] = []
     for plural, kind, short in wanted:
-        one = settled(definition(plural, kind.upper(), tuple(short)), [custom.summary(each) for each in made])
-        assert custom.established(one, [custom.summary(each) for each in made], "later") is None
+        one = settled(definition(plural, kind.upper(), tuple(short)), [custom_kinds.summary(each) for each in made])
+        assert custom_kinds.established(one, [custom_kinds.summary(each) for each in made], "later") is None
         made.append(one)
     owners: dict[str, set[str]] = {}
     for one in made:
@@ -113,12 +113,12 @@ def test_a_name_has_one_owner(wanted: list[tuple[str, str, list[str]]]) -> None:
 )
 def test_deprecated_versions_warn(versions: list[dict[str, Any]], warning: str) -> None:
     spec = definition()["spec"] | {"versions": [{"served": True} | each for each in versions]}
-    assert custom.deprecation(spec, spec["versions"][0]) == warning
+    assert custom_kinds.deprecation(spec, spec["versions"][0]) == warning
 
 
 def test_a_definition_becomes_a_kind_for_each_version() -> None:
     given = settled(definition(subresources={"status": {}}), [])
-    (kind,) = custom.kinds(given)
+    (kind,) = custom_kinds.kinds(given)
     document = kind.document()
     assert (document["group"], document["version"], document["plural"]) == ("sea.example", "v1", "boats")
     assert [each["name"] for each in document["columns"]] == ["Name", "Age"]
@@ -130,7 +130,7 @@ def test_a_webhook_converts_the_kind() -> None:
     given = settled(definition(), [])
     webhook = {"clientConfig": {"url": "https://webhook.example"}, "conversionReviewVersions": ["v1"]}
     given["spec"]["conversion"] = {"strategy": "Webhook", "webhook": webhook}
-    assert custom.kinds(given)[0].document()["custom"]["webhook"] == webhook
+    assert custom_kinds.kinds(given)[0].document()["custom"]["webhook"] == webhook
 
 
 def test_a_definition_with_a_broken_certificate_is_not_established(tmp_path: Path) -> None:

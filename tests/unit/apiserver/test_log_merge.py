@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from knarr.apiserver.log_search.cursor import Cursor
 from knarr.apiserver.log_search.merge import Merger, Tail
 from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, Mark, NodeDecoder, NodeError, Notice, time_of
-from knarr.kits.log_query import LogQuery, parse_time
+from knarr.logs.query import LogQuery, parse_time
 from log_nodes import CAUGHT_UP, END, line
 
 START = parse_time("2026-01-31T10:00:00Z")

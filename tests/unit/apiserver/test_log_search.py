@@ -29,7 +29,7 @@ from knarr.client.errors import (
 from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.log_search import LogNotice, PartialResult
-from knarr.kits.log_query import SEARCH_PATH, LogQuery, parse_time
+from knarr.logs.query import SEARCH_PATH, LogQuery, parse_time
 from log_nodes import CAUGHT_UP, END, line, live, mock_cluster, stored
 from polling import eventually
 

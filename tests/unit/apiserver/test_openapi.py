@@ -10,7 +10,8 @@ from typing import Any
 import hypothesis
 import hypothesis.strategies as st
 import pytest
-from knarr.apiserver import gnostic, openapi
+from knarr.apiserver.openapi import documents as openapi
+from knarr.apiserver.openapi import gnostic
 
 ALL = ["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"]
 CHANGES = ["get", "patch", "update"]

@@ -13,7 +13,7 @@ from knarr.apiserver import ApiServer, routes
 from knarr.apiserver.http import Request, Response, Route, User
 from polling import eventually
 
-from bench.composed import configure, options_of
+from bench.harness.composed import configure, options_of
 
 ADMIN = User("admin", groups=("system:masters",))
 

@@ -10,9 +10,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from knarr.client.documents import documents, flatten
 from knarr.client.kubeconfig import ConfigError, load_kubeconfig
 from knarr.codec import YamlError
+from knarr.files.documents import documents, flatten
 
 KUBECONFIG = """current-context: c
 contexts:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from knarr.client import kube_file
-from knarr.client.kube_file import KubeFileError, MapOf, OneOf, Required, Unsupported
+from knarr.files import kube_file
+from knarr.files.kube_file import KubeFileError, MapOf, OneOf, Required, Unsupported
 
 HEAD = "apiVersion: example.com/v1\nkind: Sample\n"
 SHAPE = {

@@ -11,9 +11,9 @@ import yaml
 from knarr.agent.errors import AgentError
 from knarr.agent.images import registries
 from knarr.client.errors import InputError
-from knarr.client.scheduler_file import configured
-from knarr.cluster import config_file
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import config_file
+from knarr.files.scheduler_file import configured
 from knarr.load.reading import read as read_scenario
 from knarr.scheduler import Snapshot
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 from knarr.client.audit_files import read_policy, read_webhook
-from knarr.cluster import pki, startup
+from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import startup
 
 POLICY = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: Metadata\n"
 WEBHOOK = """apiVersion: v1
@@ -26,7 +27,7 @@ users:
 
 @pytest.fixture
 def file(tmp_path):
-    pki.ensure_authority(tmp_path)
+    host_certificates.ensure_authority(tmp_path)
     (tmp_path / "token").write_text("secret\n")
     (tmp_path / "damaged.crt").write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
     return tmp_path / "file.yaml"

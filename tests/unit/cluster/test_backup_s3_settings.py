@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 from clusters import ROOT
-from knarr.cluster import backup_s3, backup_s3_settings, backup_state, backup_status, config_file
-from knarr.cluster.backup_state import Backup, State
+from knarr.cluster.backup import backup_s3, backup_state
+from knarr.cluster.backup.backup_state import Backup, State
 from knarr.cluster.config import load, settle
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import backup_s3_settings, config_file
+from knarr.cluster.status import backup_status
 
 KEYS = "aws_access_key_id = id\naws_secret_access_key = hunter2\n"
 

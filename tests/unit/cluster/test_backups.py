@@ -13,11 +13,13 @@ from pathlib import Path
 import pytest
 from clusters import run
 from knarr import _core
-from knarr.cluster import backup_settings, backup_state, backup_status, backup_timer, backups, snapshot_file, snapshots
-from knarr.cluster.backup_state import Backup, State
+from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
+from knarr.cluster.backup.backup_state import Backup, State
 from knarr.cluster.config import Config, load, settle, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.kits import age, age_keys
+from knarr.cluster.settings import backup_settings
+from knarr.cluster.status import backup_status
+from knarr.kits.crypto import age, age_keys
 
 from tests.backups import kills
 

@@ -16,8 +16,8 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.kits import netns
-from knarr.network.kernel import MODULES
+from knarr.kits.system import netns
+from knarr.network.linux.kernel import MODULES
 
 CONFIG = Config("/nonexistent", "a", "192.168.1.10")
 

@@ -11,21 +11,15 @@ from typing import Any
 
 import pytest
 from knarr.agent.node.pressure import THRESHOLDS
-from knarr.cluster import (
-    address,
-    config_file,
-    join_request,
-    lifecycle,
-    log_config,
-    masters,
-    node_netns,
-    node_settings,
-    startup,
-)
+from knarr.cluster import address, lifecycle
+from knarr.cluster.api import masters
 from knarr.cluster.config import Config, load, resolved, settle
-from knarr.cluster.prepare import forget_previous_address
+from knarr.cluster.hosts import join_request
+from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
-from knarr.kits.log_settings import LogEndpoint, LogSettings
+from knarr.cluster.settings import config_file, log_config, node_settings, startup
+from knarr.cluster.supervision import node_netns
+from knarr.logs.settings import LogEndpoint, LogSettings
 
 
 class Machine:

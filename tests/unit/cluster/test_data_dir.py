@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 from knarr.agent.host import mounts
 from knarr.cluster.config import Config, load
-from knarr.cluster.deletion import delete_data
+from knarr.cluster.hosts.deletion import delete_data
 from knarr.cluster.paths import Paths
-from knarr.cluster.prepare import make_data_dir
+from knarr.cluster.pki.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
 
 

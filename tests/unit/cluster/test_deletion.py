@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
 from knarr.client.errors import Forbidden
-from knarr.cluster import deletion
 from knarr.cluster.config import Config, load, settle
-from knarr.cluster.prepare import make_data_dir
+from knarr.cluster.hosts import deletion
+from knarr.cluster.pki.prepare import make_data_dir
 from knarr.cluster.refusal import Refusal
 
 

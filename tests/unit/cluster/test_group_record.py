@@ -6,9 +6,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from knarr.cluster import group_record, masters, store_guard
+from knarr.cluster import store_guard
+from knarr.cluster.api import group_record, masters
+from knarr.cluster.api.group_record import Group, Record, successor
 from knarr.cluster.config import Config
-from knarr.cluster.group_record import Group, Record, successor
 
 FIRST, SECOND = Group("01"), Group("02", 1, 1_000)
 

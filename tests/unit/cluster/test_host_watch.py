@@ -8,9 +8,10 @@ import time
 from pathlib import Path
 
 import pytest
-from knarr.cluster import address, host_watch
+from knarr.cluster import address
 from knarr.cluster.checks import network
 from knarr.cluster.config import Config
+from knarr.cluster.supervision import host_watch
 
 A, B, C, LOOPBACK = "10.0.0.1", "10.0.0.2", "10.0.1.3", "127.0.0.1"
 

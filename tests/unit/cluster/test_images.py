@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.images.sync import Entry
 from knarr.agent.images.sync_status import ANNOTATION, Transfer
-from knarr.cluster import builders, images
+from knarr.cluster import image_builders, images
 from knarr.cluster.refusal import Refusal
 from knarr.kits.deadline import Deadline
 
@@ -61,10 +61,10 @@ def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatc
     (tmp_path / "Dockerfile").touch()
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
-    monkeypatch.setattr(builders, "refuse_without_images", lambda _config: None)
-    monkeypatch.setattr(builders, "_docker_responds", lambda _where: True)
+    monkeypatch.setattr(image_builders, "refuse_without_images", lambda _config: None)
+    monkeypatch.setattr(image_builders, "_docker_responds", lambda _where: True)
     with pytest.raises(Refusal, match="the command `docker` is not installed") as caught:
-        builders.build(Mock(), str(tmp_path), "web:1", (), print)
+        image_builders.build(Mock(), str(tmp_path), "web:1", (), print)
     assert "docker-cli" in caught.value.hint
 
 

@@ -9,11 +9,13 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.client.errors import of_status
-from knarr.cluster import pki, registration, tokens
 from knarr.cluster.config import load, settle
-from knarr.cluster.join import checked_server, join
-from knarr.cluster.join_request import refuse_clock, told
+from knarr.cluster.hosts import tokens
+from knarr.cluster.hosts.join import checked_server, join
+from knarr.cluster.hosts.join_request import refuse_clock, told
+from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import registration
 
 TOKEN, HASH = "abcdef.0123456789abcdef", "sha256:" + "0" * 64
 
@@ -71,8 +73,8 @@ def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> N
     file = tmp_path / "elsewhere.conf"
     given = {"node_name": "a", "node_ip": "127.0.0.1", "kubeconfig": str(file)}
     config = settle(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example:443"})
-    pki.ensure(config)
-    names = next(leaf.names for leaf in pki.leaves(config) if leaf.file == "apiserver")
+    host_certificates.ensure(config)
+    names = next(leaf.names for leaf in host_certificates.leaves(config) if leaf.file == "apiserver")
     assert "api.example" in names and tokens.server(config) == "https://api.example:443"
     assert "server: https://api.example:443\n" in file.read_text()
     assert "server: https://127.0.0.1:6443\n" in config.paths.admin_kubeconfig.read_text()
@@ -99,8 +101,8 @@ def test_a_torn_command_is_refused_before_anybody_is_asked(tmp_path: Path, token
 def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     busy = of_status({"message": "no leader"}, 503)
     responses = [busy, of_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
-    monkeypatch.setattr("knarr.cluster.join_request.send", Mock(side_effect=responses))
+    monkeypatch.setattr("knarr.cluster.hosts.join_request.send", Mock(side_effect=responses))
     assert told("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
-    monkeypatch.setattr("knarr.cluster.join_request.BUSY_SECONDS_MAX", 0)
+    monkeypatch.setattr("knarr.cluster.hosts.join_request.BUSY_SECONDS_MAX", 0)
     with pytest.raises(Refusal, match="waiting for the cluster to accept this host: no leader"):
         told("https://127.0.0.1:1", "", TOKEN, {})

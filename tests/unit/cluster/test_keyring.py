@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 from knarr.apiserver.routes.join import KEYS as KEY_FILES
-from knarr.cluster import keyring, pki, rotation_state
 from knarr.cluster.config import Config
-from knarr.cluster.join_request import authority_with
+from knarr.cluster.hosts.join_request import authority_with
+from knarr.cluster.pki import host_certificates, keyring, rotation_state
+from knarr.cluster.pki.rotation_state import ANNOTATION, KEYS, RETIRED, Rotation
 from knarr.cluster.rotation import hosts_behind
-from knarr.cluster.rotation_state import ANNOTATION, KEYS, RETIRED, Rotation
-from knarr.kits import paths
-from knarr.kits.certificates import is_issued_by, key_hash, pem_of_public_key
-from knarr.kits.pem import blocks
+from knarr.kits.crypto.certificates import is_issued_by, key_hash, pem_of_public_key
+from knarr.kits.crypto.pem import blocks
+from knarr.kits.system import paths
 
 ISSUERS = {"apiserver": "ca", "admin": "ca", "raft": "raft-ca", "front-proxy-client": "front-proxy-ca"}
 
@@ -29,7 +29,7 @@ def master(directory: Path, like: Config | None = None) -> Config:
     config.paths.pki.mkdir(parents=True)
     for file in KEY_FILES if like else ():
         shutil.copy(like.paths.pki / file, config.paths.pki)
-    pki.ensure(config)
+    host_certificates.ensure(config)
     return config
 
 
@@ -45,7 +45,7 @@ def first(tmp_path: Path) -> Config:
 
 def follow(config: Config, document: str) -> None:
     keyring.adopt(config.paths.pki, document, is_master=True)
-    pki.ensure(config)
+    host_certificates.ensure(config)
 
 
 def advance(config: Config, keys: tuple[str, ...] = KEYS) -> str:
@@ -68,7 +68,7 @@ def accepted(by: Config, of: Config) -> set[str]:
         for name, issuer in ISSUERS.items()
         if any(is_issued_by(certificates(of, name)[0], each) for each in certificates(by, issuer))
     }
-    signer = pem_of_public_key(pki.read_key(of.paths.pki / "sa.key"))
+    signer = pem_of_public_key(host_certificates.read_key(of.paths.pki / "sa.key"))
     return found | ({"token"} if signer in blocks((by.paths.pki / "sa.pub").read_text()) else set())
 
 
@@ -120,7 +120,7 @@ def test_a_master_finishes_a_stage_after_a_crash_at_any_write(
                     has_crashed = False
                 except Crash:
                     pass
-            pki.ensure(second)  # as at its start, without the cluster
+            host_certificates.ensure(second)  # as at its start, without the cluster
             assert accepted(first, second) == accepted(second, first) == EVERYTHING
             for file in KEY_FILES:
                 assert (second.paths.pki / file).read_bytes() == (first.paths.pki / file).read_bytes(), (writes, file)

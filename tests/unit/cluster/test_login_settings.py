@@ -9,10 +9,10 @@ from pathlib import Path
 import manual
 import pytest
 import yaml
-from knarr.client.kube_file import KubeFileError
-from knarr.cluster import admission, authentication
 from knarr.cluster.config import settle
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import admission, authentication
+from knarr.files.kube_file import KubeFileError
 
 from tests.login import cases
 

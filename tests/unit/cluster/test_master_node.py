@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from knarr.cluster.master_node import TAINT, TAINTED, patch_for
-from knarr.cluster.registration import CONTROL_PLANE
+from knarr.cluster.roles.master_node import TAINT, TAINTED, patch_for
+from knarr.cluster.settings.registration import CONTROL_PLANE
 
 
 def test_an_existing_node_gets_the_label_and_keeps_an_administrators_taint() -> None:

@@ -10,7 +10,7 @@ import pytest
 from knarr.cluster import pod_ranges
 from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
-from knarr.network.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combined
+from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combined
 
 CONFIG: Any = SimpleNamespace(
     cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24, real=True, cri=None

@@ -17,10 +17,10 @@ from clusters import eventually, free_port
 from cryptography.hazmat.primitives.asymmetric import ec
 from knarr import _core
 from knarr.apiserver.routes.join import KEYS, RAFT_CA_LEVEL
-from knarr.cluster import pki, raft_ca, renewal
-from knarr.cluster.authorities import RAFT, derived_key
 from knarr.cluster.config import Config
-from knarr.cluster.prepare import STAMP, digests, prepare
+from knarr.cluster.pki import host_certificates, raft_ca, renewal
+from knarr.cluster.pki.authorities import RAFT, derived_key
+from knarr.cluster.pki.prepare import STAMP, digests, prepare
 from knarr.cluster.roles.server import member
 from knarr.raft import Member
 
@@ -73,19 +73,21 @@ def test_the_derivation_of_the_key_never_changes() -> None:
 def test_masters_of_one_cluster_have_the_same_raft_ca(founder: Config, tmp_path: Path) -> None:
     stranger = new_master(tmp_path / "stranger")
     prepare(stranger)
-    authority = pki.read_certificate(founder.paths.pki / "raft-ca.crt")
-    pki.read_certificate(upgraded(founder, "second").paths.pki / "raft.crt").verify_directly_issued_by(authority)
+    authority = host_certificates.read_certificate(founder.paths.pki / "raft-ca.crt")
+    host_certificates.read_certificate(upgraded(founder, "second").paths.pki / "raft.crt").verify_directly_issued_by(
+        authority
+    )
     for other in (founder.paths.pki / "ca.crt", stranger.paths.pki / "raft-ca.crt"):
-        assert pki.read_certificate(other).public_key() != authority.public_key()
+        assert host_certificates.read_certificate(other).public_key() != authority.public_key()
     assert not (founder.paths.pki / "raft-ca.key").exists()
 
 
 def test_masters_of_one_cluster_have_the_same_front_proxy_ca(founder: Config) -> None:
-    authority = pki.read_certificate(founder.paths.pki / "front-proxy-ca.crt")
+    authority = host_certificates.read_certificate(founder.paths.pki / "front-proxy-ca.crt")
     second = upgraded(founder, "second").paths.pki
-    pki.read_certificate(second / "front-proxy-client.crt").verify_directly_issued_by(authority)
+    host_certificates.read_certificate(second / "front-proxy-client.crt").verify_directly_issued_by(authority)
     for other in ("ca.crt", "raft-ca.crt"):
-        assert pki.read_certificate(second / other).public_key() != authority.public_key()
+        assert host_certificates.read_certificate(second / other).public_key() != authority.public_key()
 
 
 def test_a_new_cluster_has_no_legacy_certificate(founder: Config) -> None:
@@ -94,7 +96,7 @@ def test_a_new_cluster_has_no_legacy_certificate(founder: Config) -> None:
 
 def test_a_master_on_etcd_has_no_legacy_certificate(founder: Config) -> None:
     config = upgraded(founder, "second")
-    pki.ensure(dataclasses.replace(config, store="etcd://127.0.0.1:2379"))
+    host_certificates.ensure(dataclasses.replace(config, store="etcd://127.0.0.1:2379"))
     assert legacy_files(config) == []
 
 
@@ -131,7 +133,9 @@ def test_a_wrong_raft_ca_certificate_is_replaced(founder: Config, content: str |
     if content:
         path.write_text(content if content == "damaged" else (founder.paths.pki / "ca.crt").read_text())
     prepare(founder)
-    pki.read_certificate(founder.paths.pki / "raft.crt").verify_directly_issued_by(pki.read_certificate(path))
+    host_certificates.read_certificate(founder.paths.pki / "raft.crt").verify_directly_issued_by(
+        host_certificates.read_certificate(path)
+    )
 
 
 def test_the_port_accepts_the_cluster_ca_only_until_the_migration_ends(founder: Config, open_store) -> None:

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 from knarr.apiserver import ApiServer, Options
-from knarr.cluster import service_range
 from knarr.cluster.config import Config, load, settle
-from knarr.cluster.prepare import prepare
+from knarr.cluster.pki.prepare import prepare
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.roles import service_range
 
 STORED, OTHER = "10.100.0.0/20", "10.101.0.0/20"
 HOST = {"node_name": "a", "node_ip": "127.0.0.1", "runtime": "hollow"}

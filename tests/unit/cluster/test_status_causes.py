@@ -11,10 +11,14 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from knarr.cluster import address, credentials, failures, health, master_status, masters, pki, renewal, status
+from knarr.cluster import address
+from knarr.cluster.api import admin_client, masters
 from knarr.cluster.config import Config
+from knarr.cluster.pki import credentials, host_certificates, renewal
 from knarr.cluster.refusal import Refusal
-from knarr.kits.certificates import is_issued_by, key_hash, pem_of
+from knarr.cluster.status import host_status, master_status
+from knarr.cluster.supervision import failures
+from knarr.kits.crypto.certificates import is_issued_by, key_hash, pem_of
 
 DAY = datetime.timedelta(days=1)
 
@@ -24,14 +28,14 @@ def no_network(monkeypatch: pytest.MonkeyPatch) -> None:
     async def no_time(*_: object) -> None:
         return None
 
-    monkeypatch.setattr(health, "probe", lambda *_: (None, "connection refused"))
+    monkeypatch.setattr(admin_client, "probe", lambda *_: (None, "connection refused"))
     monkeypatch.setattr(master_status, "server_time", no_time)
 
 
 @pytest.fixture
 def master(tmp_path: Path) -> Config:
     config = Config(str(tmp_path / "master"), "m", "127.0.0.1", runtime="hollow")
-    pki.ensure(config)
+    host_certificates.ensure(config)
     config.save()
     return config
 
@@ -42,13 +46,13 @@ def node(master: Config, tmp_path: Path) -> Config:
     config.paths.pki.mkdir(parents=True)
     for name in ("ca.crt", *(f"{each}.{suffix}" for each in credentials.NODE_FILES for suffix in ("crt", "key"))):
         shutil.copy(master.paths.pki / name, config.paths.pki)
-    pki.ensure(config)
+    host_certificates.ensure(config)
     config.save()
     return config
 
 
 def told(config: Config) -> str:
-    problem = status.problem(status.status(config))
+    problem = host_status.problem(host_status.status(config))
     assert problem is not None and not any(word in problem.hint for word in ("reset", "purge", "leave", "delete"))
     return problem.text()
 
@@ -66,7 +70,7 @@ def test_a_node_with_a_damaged_file_is_told_to_join_again(node: Config, name: st
     damage(node.paths.pki / name, how)
     assert name in told(node) and "`knarr join` again" in told(node)
     with pytest.raises(Refusal, match=name):
-        pki.ensure(node)
+        host_certificates.ensure(node)
 
 
 @pytest.mark.parametrize("name", ["ca.crt", "ca.key", "sa.key"])
@@ -88,20 +92,20 @@ def test_what_a_start_mends_is_no_certificate_problem(master: Config) -> None:
 def test_a_master_without_keys_and_store_makes_no_new_ca(master: Config) -> None:
     shutil.rmtree(master.paths.pki)
     with pytest.raises(Refusal, match=r"ca\.crt is missing"):
-        pki.ensure(master)
+        host_certificates.ensure(master)
     assert not any(master.paths.pki.iterdir())
 
 
 @pytest.mark.parametrize("days", [-20_000, 1])
 def test_a_renewal_extends_a_ca_that_was_made_under_a_wrong_clock(master: Config, days: int) -> None:
-    path, key = master.paths.pki / "ca.crt", pki.read_key(master.paths.pki / "ca.key")
+    path, key = master.paths.pki / "ca.crt", host_certificates.read_key(master.paths.pki / "ca.key")
     made = datetime.datetime.now(datetime.UTC) + days * DAY
-    path.write_text(pem_of(pki.self_signed("kubernetes", key, made, made + 3650 * DAY)))
-    pinned, issued = key_hash(path.read_bytes()), pki.read_certificate(master.paths.pki / "admin.crt")
+    path.write_text(pem_of(host_certificates.self_signed("kubernetes", key, made, made + 3650 * DAY)))
+    pinned, issued = key_hash(path.read_bytes()), host_certificates.read_certificate(master.paths.pki / "admin.crt")
     assert "clock" in told(master) and "knarr certs renew" in told(master)
     renewal.renew(master, due=True)
     assert credentials.certificate_problem(master) is None
-    assert key_hash(path.read_bytes()) == pinned and is_issued_by(issued, pki.read_certificate(path))
+    assert key_hash(path.read_bytes()) == pinned and is_issued_by(issued, host_certificates.read_certificate(path))
 
 
 def test_a_clock_that_differs_from_the_masters_is_named(node: Config, monkeypatch: pytest.MonkeyPatch) -> None:

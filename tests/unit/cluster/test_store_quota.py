@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 from knarr import _core
-from knarr.cluster import store_quota
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import store_quota
 
 MIB = 1 << 20
 MASTER = Config("/data", "m1", "10.0.0.1")

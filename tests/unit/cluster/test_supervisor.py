@@ -12,10 +12,13 @@ from pathlib import Path
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.cli.verbs import status
-from knarr.cluster import failures, health, lifecycle, pki, supervisor, systemd
+from knarr.cluster import lifecycle
+from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
+from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervisor import Supervisor
+from knarr.cluster.supervision import failures, supervisor, systemd
+from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 
@@ -113,8 +116,8 @@ def test_status_reports_the_conditions_of_the_node(
         {"type": "TasksFailing", "status": failing, "message": "images: disk full"},
     ]
     bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
-    monkeypatch.setattr(health, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
-    pki.ensure(running.config)
+    monkeypatch.setattr(admin_client, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
+    host_certificates.ensure(running.config)
     found = lifecycle.status(running.config)
     problem = lifecycle.problem(found)
     assert (problem and problem.message) == expected
@@ -127,7 +130,7 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
     refuse = """if [ -e $2/broken ]; then
     echo '{"refused": "it was removed", "hint": "join"}' >/dev/fd/$KNARR_NOTIFY_FD; exit 1; fi"""
     monkeypatch.setattr(supervisor, "command", lambda: ["sh", "-c", f"{refuse}\n{ROLE}"])
-    pki.ensure(running.config)
+    host_certificates.ensure(running.config)
     (tmp_path / "broken").touch()
     server = running.roles["server"]
     server.process.end(10)

@@ -8,20 +8,20 @@ from pathlib import Path
 
 import pytest
 from clusters import run
-from knarr.cluster import systemd, unit
+from knarr.cluster.supervision import systemd, systemd_unit
 
 needs_analyze = pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd-analyze is not installed")
 
 
 def test_the_printed_unit_is_the_packaged_one() -> None:
-    assert unit.render(["/usr/bin/knarr"], "/var/lib/knarr") == unit.PACKAGED_UNIT.read_text()
+    assert systemd_unit.render(["/usr/bin/knarr"], "/var/lib/knarr") == systemd_unit.PACKAGED_UNIT.read_text()
 
 
 @needs_analyze
 @pytest.mark.parametrize("directory", ["/srv/knarr", "/srv/a b/100%n/it's"])
 def test_systemd_reads_the_data_directory_unchanged(tmp_path: Path, directory: str) -> None:
     file = tmp_path / "knarr.service"
-    file.write_text(unit.render(["/bin/true"], directory))
+    file.write_text(systemd_unit.render(["/bin/true"], directory))
     done = run("systemd-analyze", "verify", "--man=no", file, SYSTEMD_LOG_LEVEL="debug")
     assert done.code == 0, done.err
     assert all(f"ConditionPathExists: |{directory}/config.{end}" in done.out for end in ("json", "copy"))
@@ -43,11 +43,11 @@ def test_the_unit_of_another_directory_is_left_alone(
 def test_saved_proxies_are_private_and_survive_a_shell_without_any(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in unit.PROXY_VARIABLES:
+    for name in systemd_unit.PROXY_VARIABLES:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HTTPS_PROXY", 'http://me:a"b@proxy')
-    unit.save_proxies(str(tmp_path))
+    systemd_unit.save_proxies(str(tmp_path))
     monkeypatch.delenv("HTTPS_PROXY")
-    unit.save_proxies(str(tmp_path))
+    systemd_unit.save_proxies(str(tmp_path))
     assert (tmp_path / "proxy.env").read_text() == 'HTTPS_PROXY="http://me:a\\"b@proxy"\n'
     assert (tmp_path / "proxy.env").stat().st_mode & 0o777 == 0o600

@@ -14,7 +14,7 @@ from cryptography.x509.oid import NameOID
 from knarr.client.protocol import Object
 from knarr.controllers import certificate_signing
 from knarr.controllers.runtime.objects import SIGNING_REQUESTS
-from knarr.kits.certificates import general_names, make_key, pem_of_key
+from knarr.kits.crypto.certificates import general_names, make_key, pem_of_key
 from support import World
 
 CLIENT = "kubernetes.io/kube-apiserver-client"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from knarr.kits.deadline import Deadline
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 
 
 @pytest.mark.parametrize(

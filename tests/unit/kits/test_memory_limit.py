@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from knarr.kits.memory_limit import cgroup_limits, memory_limit
+from knarr.kits.system.memory_limit import cgroup_limits, memory_limit
 
 V1, V2 = "cgroup cgroup rw,memory", "cgroup2 cgroup2 rw"
 
@@ -43,7 +43,7 @@ def test_without_cgroups_the_host_has_a_limit(tmp_path: Path) -> None:
 @pytest.mark.parametrize("kind", ["RLIMIT_DATA", "RLIMIT_AS"])
 def test_a_resource_limit_counts(kind: str) -> None:
     script = (
-        "import resource; from knarr.kits.memory_limit import memory_limit;"
+        "import resource; from knarr.kits.system.memory_limit import memory_limit;"
         f"resource.setrlimit(resource.{kind}, (limit := memory_limit() - 4096, limit)); assert memory_limit() == limit"
     )
     subprocess.run([sys.executable, "-c", script], check=True)

@@ -8,7 +8,7 @@ import os
 from pathlib import Path
 
 import pytest
-from knarr.kits.paths import make_directory, socket_dir, write_atomic
+from knarr.kits.system.paths import make_directory, socket_dir, write_atomic
 
 
 @pytest.mark.parametrize("length", range(70, 120))

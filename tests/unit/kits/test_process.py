@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 import pytest
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 
 
 @pytest.mark.parametrize("blocking", [True, False])

@@ -9,8 +9,8 @@ from dataclasses import replace
 
 import pytest
 from knarr.apiserver.routes.logs import ROUTES
-from knarr.kits.log_query import LogQuery, parse_time
 from knarr.kubectl.main import main
+from knarr.logs.query import LogQuery, parse_time
 from log_nodes import line, mock_cluster, stored
 
 TIME = "2026-01-31T10:00:01.000000000Z"

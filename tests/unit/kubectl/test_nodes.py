@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from knarr.client.drain import Options, Verdict, verdict
 from knarr.client.errors import NotFound
-from knarr.kits.gofmt import duration
+from knarr.kits.text.gofmt import duration
 from knarr.kubectl.commands.taint import changed, parse
 from knarr.kubectl.errors import CommandError
 

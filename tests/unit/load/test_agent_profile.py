@@ -14,8 +14,8 @@ import knarr
 import pytest
 from knarr.agent.images.sync import LoadedImages
 from knarr.client import Connection, Informer
-from knarr.cluster import masters as known_masters
-from knarr.cluster import node_key_follower
+from knarr.cluster.api import masters as known_masters
+from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
@@ -82,8 +82,8 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
         "agent/agent.py",
         "agent/images/sync.py",
         "agent/pods/referenced_objects.py",  # only for pods that name ConfigMaps or Secrets
-        "cluster/masters.py",
-        "cluster/node_key_follower.py",
+        "cluster/api/masters.py",
+        "cluster/roles/node_key_follower.py",
         "network/watches.py",
     }
 

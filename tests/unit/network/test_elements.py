@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network import conntrack
 from knarr.network.elements import (
     FIRST,
     FIRST_LOCAL,
@@ -23,8 +22,9 @@ from knarr.network.elements import (
     merged,
     numbered,
 )
+from knarr.network.linux import conntrack
 from knarr.network.nft import base, commands_of
-from knarr.network.service_state import State
+from knarr.network.service_proxy.service_state import State
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice, service_of, slice_of, usable
 
 HTTP = ServicePort("http", "tcp", 80)

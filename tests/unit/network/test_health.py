@@ -8,8 +8,8 @@ import json
 import socket
 
 import pytest
-from knarr.network.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
-from knarr.network.metrics import SYNC
+from knarr.network.service_proxy.health import UPDATE_SECONDS_MAX, HealthPorts, is_eligible, local_endpoints
+from knarr.network.service_proxy.metrics import SYNC
 from knarr.network.services import Backends, Endpoint, Slice
 
 KEY = ("d", "web")
@@ -91,8 +91,8 @@ async def test_the_status_port_is_on_loopback_and_opens_once_it_is_free() -> Non
 
 
 async def test_a_client_with_many_connections_loses_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.network.health.CONNECTIONS_MAX", 3)
-    monkeypatch.setattr("knarr.network.health.REQUEST_SECONDS_MAX", None)
+    monkeypatch.setattr("knarr.network.service_proxy.health.CONNECTIONS_MAX", 3)
+    monkeypatch.setattr("knarr.network.service_proxy.health.REQUEST_SECONDS_MAX", None)
     async with HealthPorts(port := free_port()) as health, asyncio.timeout(120):
         await health.apply({})
         opened = [

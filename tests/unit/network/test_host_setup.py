@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from knarr.agent.host import cni
 from knarr.kits.tasks import TaskHealth, supervise
-from knarr.network import kernel, reconcile
+from knarr.network import reconcile
 from knarr.network.dns import nameservers
+from knarr.network.linux import kernel
 
 
 async def test_a_missing_module_is_reported_until_it_loads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.merging import Merged, merge
-from knarr.network.service_state import State
+from knarr.network.service_proxy.service_state import State
 
 from .kernel_model import KernelModel
 

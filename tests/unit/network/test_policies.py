@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
-from knarr.network.policies import RULES_MAX, Gate, joined, pod_at, pod_of
-from knarr.network.policy_state import State
+from knarr.network.policy.policies import RULES_MAX, Gate, joined, pod_at, pod_of
+from knarr.network.policy.policy_state import State
 
 NODE = "here"
 

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.kits.tasks import Latch
-from knarr.network.enforcer import POLICIES
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
-from knarr.network.peer_watches import COPIES_MAX, PeerWatches
-from knarr.network.policy_state import State
-from knarr.network.scopes import SCOPES_MAX, Scope
+from knarr.network.policy.enforcer import POLICIES
+from knarr.network.policy.peer_watches import COPIES_MAX, PeerWatches
+from knarr.network.policy.policy_state import State
+from knarr.network.policy.scopes import SCOPES_MAX, Scope
 from knarr.network.watches import Watch
 from polling import until
 
@@ -56,7 +56,7 @@ def test_a_policy_beyond_its_namespaces_share_allows_nothing(limit: str, monkeyp
 
 
 def test_sets_that_grow_with_new_pods_stay_within_the_share(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.network.peer_sets.MEMBERS_MAX", 30)
+    monkeypatch.setattr("knarr.network.policy.peer_sets.MEMBERS_MAX", 30)
     state = two_tenants(allowing("wide", "a", 20), allowing("usual", "b", 2))
     for n in range(100):
         state.put_peer("watch", pod(f"p{n}", f"10.244.1.{n}", namespace="ab"[n % 2], node="there"))
@@ -65,7 +65,7 @@ def test_sets_that_grow_with_new_pods_stay_within_the_share(monkeypatch: pytest.
 
 
 def test_a_policy_for_all_pods_counts_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.network.policy_state.NAMESPACE_RULES_MAX", 21)
+    monkeypatch.setattr("knarr.network.policy.policy_state.NAMESPACE_RULES_MAX", 21)
     own = policy("db", "a", podSelector={"matchLabels": {"app": "db"}}, ingress=[{"ports": [{"port": 80}]}])
     state = two_tenants(allowing("all", "a", 20), own)
     state.put_pod(pod("db", "10.244.0.4", namespace="a"))

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kits.prometheus import Histogram, text
-from knarr.network import metrics
+from knarr.network.service_proxy import metrics
 from scrapes import Scrape
 
 

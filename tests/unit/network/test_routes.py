@@ -12,7 +12,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.merging import compare, merge
-from knarr.network.routes import TUNNEL, Here, Peer, entries_of, ordered, peer_of
+from knarr.network.pod_routes.routes import TUNNEL, Here, Peer, entries_of, ordered, peer_of
 
 HERE = Here(IPv4Address("192.168.1.10"), (IPv4Network("10.244.0.0/24"),), IPv4Network("192.168.1.0/24"), 1500)
 

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr import _core
-from knarr.network.enforcer import POD_FIELDS
-from knarr.network.label_selector import LabelSelector
-from knarr.network.policies import pod_of
-from knarr.network.policy_state import State
-from knarr.network.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduced, selector_text
+from knarr.network.policy.enforcer import POD_FIELDS
+from knarr.network.policy.label_selector import LabelSelector
+from knarr.network.policy.policies import pod_of
+from knarr.network.policy.policy_state import State
+from knarr.network.policy.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduced, selector_text
 from knarr.pods import selects
 
 from .kernel_model import KernelModel

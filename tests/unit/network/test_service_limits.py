@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network import service_state
 from knarr.network.elements import Elements, difference, elements_of, split_by_port
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
-from knarr.network.service_limits import fit
-from knarr.network.service_state import State
+from knarr.network.service_proxy import service_state
+from knarr.network.service_proxy.service_limits import fit
+from knarr.network.service_proxy.service_state import State
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
 
 

@@ -24,8 +24,8 @@ from pathlib import Path
 from knarr.containerd import Client, Error
 from knarr.containerd.archive import processors
 from knarr.kits.oci import Archive, add_file
-from knarr.kits.paths import socket_dir, write_atomic
-from knarr.kits.process import Process, boot_id, running
+from knarr.kits.system.paths import socket_dir, write_atomic
+from knarr.kits.system.process import Process, boot_id, running
 from knarr.kits.tasks import report_healthy, supervise
 
 from ..config import AgentConfig

@@ -6,7 +6,7 @@ import asyncio
 import time
 
 from knarr.kits.deadline import Deadline
-from knarr.kits.process import Process
+from knarr.kits.system.process import Process
 
 from ..errors import AgentError
 from ..runtime import RuntimeCallError

@@ -1,7 +1,7 @@
 """The CNI configuration of the pod network: a bridge with host-local addresses, and portmap for hostPort.
 
 Traffic that leaves the pod network is masqueraded by a table of the node, not by the plugin
-(knarr.network.masquerade).
+(knarr.network.pod_routes.masquerade).
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from knarr.kits.paths import write_atomic
-from knarr.kits.process import boot_id
+from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.process import boot_id
 from knarr.network import host_ports
 from knarr.network.attachments import LIBCNI_RESULTS
 

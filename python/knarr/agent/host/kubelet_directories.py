@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.paths import write_atomic
+from knarr.kits.system.paths import write_atomic
 
 from ..config import AgentConfig
 from ..runtime import Container

@@ -8,7 +8,7 @@ import os
 import re
 from pathlib import Path
 
-from knarr.kits.netns import mount_table
+from knarr.kits.system.netns import mount_table
 
 MS_RDONLY, MS_NOSUID, MS_NODEV, MS_NOEXEC, MS_REMOUNT = 1, 2, 4, 8, 32
 MS_BIND, MS_REC, MS_PRIVATE, MS_SHARED = 4096, 16384, 1 << 18, 1 << 20

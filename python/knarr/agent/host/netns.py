@@ -13,7 +13,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from knarr.kits.netns import mount_table
+from knarr.kits.system.netns import mount_table
 
 from .mounts import MS_BIND, MS_REC, MS_SHARED, mount, mount_id
 

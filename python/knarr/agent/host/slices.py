@@ -12,7 +12,7 @@ import subprocess
 import threading
 from pathlib import Path
 
-from knarr.kits.paths import write_atomic
+from knarr.kits.system.paths import write_atomic
 
 from ..pods.resources import QUOTA_PERIOD_US, cpu_weight
 from ..runtime import Limits

@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.kits.references import is_reference
 from knarr.kits.shares import TENANT, FairSlots
+from knarr.kits.text.image_references import is_reference
 
 from ..pods.observed import CrashBackoff
 from ..runtime import Image, Runtime, RuntimeCallError, SandboxSpec

@@ -27,8 +27,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from knarr.client.own_files import Builder, Fields, FileError, syntax_trees
-from knarr.kits.paths import write_atomic
+from knarr.files.own_files import Builder, Fields, FileError, syntax_trees
+from knarr.kits.system.paths import write_atomic
 
 from ..config import AgentConfig
 from ..errors import AgentError

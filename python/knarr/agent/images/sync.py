@@ -25,7 +25,7 @@ from knarr.client.informer import ObjectSink
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
-from knarr.kits.paths import short_id, write_atomic
+from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff
 
 from ..errors import AgentError

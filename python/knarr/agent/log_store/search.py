@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING
 
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 from .collector import LogCollector
 from .threads import NamespaceThreads

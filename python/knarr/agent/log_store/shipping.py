@@ -27,11 +27,11 @@ from knarr.agent.log_store.shipping_transports import (
     RejectedError,
     Transport,
 )
-from knarr.kits.log_credentials import CredentialsError
-from knarr.kits.log_settings import LogEndpoint, LogSettings
-from knarr.kits.paths import make_directory, short_id, write_atomic
 from knarr.kits.prometheus import escape_label
+from knarr.kits.system.paths import make_directory, short_id, write_atomic
 from knarr.kits.tasks import Backoff, report_failure, report_healthy
+from knarr.logs.credentials import CredentialsError
+from knarr.logs.settings import LogEndpoint, LogSettings
 
 log = logging.getLogger(__name__)
 

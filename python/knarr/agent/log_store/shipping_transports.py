@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 from urllib.parse import urlsplit
 
 from knarr._core import otlp_rejected_lines
-from knarr.kits import log_credentials
-from knarr.kits.log_http import describe_failure, open_session
-from knarr.kits.log_settings import LogEndpoint
+from knarr.logs import credentials as log_credentials
+from knarr.logs.http import describe_failure, open_session
+from knarr.logs.settings import LogEndpoint
 
 if TYPE_CHECKING:
     import aiohttp

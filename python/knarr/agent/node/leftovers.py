@@ -16,9 +16,9 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from knarr.network import masquerade
-from knarr.network.links import links
+from knarr.network.linux.links import links
 from knarr.network.nft import NftError
+from knarr.network.pod_routes import masquerade
 
 from ..config import AgentConfig
 

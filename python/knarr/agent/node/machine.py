@@ -15,7 +15,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.quantity import amount, milli, whole
+from knarr.kits.text.quantity import amount, milli, whole
 
 from ..config import AgentConfig
 from ..errors import AgentError

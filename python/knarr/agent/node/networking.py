@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from knarr.client.protocol import Client
-from knarr.network.listeners import Socket
+from knarr.network.linux.listeners import Socket
 from knarr.network.node import LocalPod, NetworkConfig, NetworkError, NodeNetwork
 
 from ..config import AgentConfig

@@ -12,8 +12,8 @@ import signal
 import time
 
 from knarr.kits import tree
-from knarr.kits.process import running
-from knarr.network.links import ip, ip_json, links
+from knarr.kits.system.process import running
+from knarr.network.linux.links import ip, ip_json, links
 
 from ..config import AgentConfig
 from ..daemons.containerd import Containerd

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from knarr.kits.quantity import amount, quantity, whole
+from knarr.kits.text.quantity import amount, quantity, whole
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection

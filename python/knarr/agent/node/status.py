@@ -19,7 +19,7 @@ from typing import Any
 from knarr.client import AlreadyExists, ApiError, Invalid, NotFound, Resource
 from knarr.client.protocol import Client
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
-from knarr.network.pod_ranges import FOLLOWS
+from knarr.network.pod_routes.pod_ranges import FOLLOWS
 
 from ..config import LEVEL, AgentConfig
 from ..errors import AgentError
@@ -435,7 +435,7 @@ class NodeStatus:
 
     @staticmethod
     def _same_amounts(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
-        from knarr.kits.quantity import quantity
+        from knarr.kits.text.quantity import quantity
 
         return all(
             value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)

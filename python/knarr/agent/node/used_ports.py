@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from knarr.network.host_scanner import reserved_ports
-from knarr.network.listeners import listeners
+from knarr.network.linux.listeners import listeners
+from knarr.network.service_proxy.host_scanner import reserved_ports
 
 ANNOTATION = "knarr.dev/listening"
 EPHEMERAL = 32768

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from knarr.kits.quantity import amount, milli, whole
+from knarr.kits.text.quantity import amount, milli, whole
 from knarr.pods import Placement, host_ports
 
 from .observed import Rejection

@@ -13,8 +13,8 @@ from fractions import Fraction
 from itertools import chain
 from typing import Any
 
-from knarr.kits.gofmt import quoted
-from knarr.kits.quantity import amount, quantity
+from knarr.kits.text.gofmt import quoted
+from knarr.kits.text.quantity import amount, quantity
 
 from ..runtime import RuntimeCallError
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from knarr.kits.paths import write_atomic
+from knarr.kits.system.paths import write_atomic
 
 from ..runtime import Container, ContainerState
 

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from knarr.client import ApiError, NotFound, Resource
 from knarr.client.informer import Informer, VersionSink
 from knarr.client.protocol import Client, Object
-from knarr.kits.pem import key_id_of_token
+from knarr.kits.crypto.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
 from knarr.pods import Placement
 

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from knarr.kits.quantity import amount, milli, whole
+from knarr.kits.text.quantity import amount, milli, whole
 
 from ..runtime import Limits
 from .admission import Demands, admit, demands

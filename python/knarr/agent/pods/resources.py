@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 from knarr import pods
-from knarr.kits.quantity import amount, milli, whole
+from knarr.kits.text.quantity import amount, milli, whole
 
 from ..runtime import Limits
 

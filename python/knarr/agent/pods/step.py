@@ -23,7 +23,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.kits.gofmt import duration
+from knarr.kits.text.gofmt import duration
 
 from ..runtime import Container, ContainerState, Sandbox
 from .observed import CrashBackoff, Failure, Observed, Rejection, deleting, seconds

@@ -21,7 +21,7 @@ from fractions import Fraction
 from ipaddress import ip_network
 from typing import Final
 
-from knarr.kits.quantity import quantity
+from knarr.kits.text.quantity import quantity
 
 from . import (
     Container,

@@ -28,8 +28,8 @@ from weakref import WeakValueDictionary
 
 from knarr.client import ApiError
 from knarr.kits import prometheus
-from knarr.kits.log_query import LogQuery
 from knarr.kits.process_metrics import process_metrics
+from knarr.logs.query import LogQuery
 
 from ..host import disk_io
 from ..host.cgroups import Cgroups

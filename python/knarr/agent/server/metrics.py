@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
-from knarr.kits.quantity import amount, milli, whole
+from knarr.kits.text.quantity import amount, milli, whole
 
 from ..host.cgroups import Accounts, Interface
 from ..host.disk_io import DiskIo

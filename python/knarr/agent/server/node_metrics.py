@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from knarr.kits import process_metrics
 from knarr.kits.prometheus import Family, Sample, gauge, text
-from knarr.network import metrics as network
+from knarr.network.service_proxy import metrics as network
 
 from .. import metrics as recorded
 from ..config import LEVEL, AgentConfig

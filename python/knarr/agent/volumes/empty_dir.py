@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.quantity import amount, quantity, whole
+from knarr.kits.text.quantity import amount, quantity, whole
 
 from ..host import mounts
 from ..pods.resources import pod_limits

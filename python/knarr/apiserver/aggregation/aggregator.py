@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr import _core
-from knarr.apiserver import custom
 from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
 from knarr.apiserver.aggregation.documents import OpenApi, Published
 from knarr.apiserver.aggregation.monitor import Monitor
 from knarr.apiserver.aggregation.registration import Registration
+from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion, Priority, Registered
 from knarr.apiserver.http import Object
 from knarr.errors import NotFound
@@ -104,7 +104,7 @@ class Aggregator:
     def _count_outages(self, found: Mapping[str, Object]) -> None:
         for name, before in self._api_services.items():
             if name in found and is_available(before) and not is_available(found[name]):
-                condition = custom.condition(found[name], "Available") or {}
+                condition = custom_kinds.condition(found[name], "Available") or {}
                 self._outages.increment(name, condition.get("reason", "UnknownReason"))
 
     def _read(self, name: str) -> Object | None:

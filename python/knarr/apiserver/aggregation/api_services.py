@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from knarr.apiserver import custom
+from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion
 from knarr.apiserver.http import Object
 from knarr.kits import clock
@@ -37,18 +37,18 @@ def is_remote(api_service: Object) -> bool:
 
 
 def is_available(api_service: Object) -> bool:
-    return custom.is_true(api_service, "Available")
+    return custom_kinds.is_true(api_service, "Available")
 
 
 def with_availability(api_service: Object, availability: Availability) -> Object | None:
     """The APIService with this condition; None if it has it already."""
-    old = custom.condition(api_service, "Available") or {}
+    old = custom_kinds.condition(api_service, "Available") or {}
     available, reason, message = availability
     if (old.get("status"), old.get("reason"), old.get("message")) == (str(available), reason, message):
         return None
     now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
     conditions = (api_service.get("status") or {}).get("conditions") or []
-    conditions = custom.with_condition(conditions, "Available", available, (reason, message), now)
+    conditions = custom_kinds.with_condition(conditions, "Available", available, (reason, message), now)
     return api_service | {"status": {"conditions": conditions}}
 
 

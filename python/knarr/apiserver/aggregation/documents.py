@@ -12,9 +12,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
-from knarr.apiserver import discovery, gnostic
+from knarr.apiserver import discovery
 from knarr.apiserver.discovery import GroupVersion
 from knarr.apiserver.http import JSON, Object
+from knarr.apiserver.openapi import gnostic
 
 log = logging.getLogger("knarr.apiserver")
 

@@ -14,7 +14,7 @@ from knarr.api.scheduling_k8s_io.v1 import priorityclass
 from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists
-from knarr.kits.pem import blocks
+from knarr.kits.crypto.pem import blocks
 
 Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")

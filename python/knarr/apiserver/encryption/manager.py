@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Final
 from knarr import _core
 from knarr.apiserver.encryption.state import Change, Master, Report, State, encode
 from knarr.apiserver.http import Object
-from knarr.client.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
-from knarr.client.kube_file import KubeFileError
 from knarr.errors import Conflict, OpenError
-from knarr.kits.paths import make_directory
+from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
+from knarr.files.kube_file import KubeFileError
+from knarr.kits.system.paths import make_directory
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local

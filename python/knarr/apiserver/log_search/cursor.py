@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from knarr.apiserver.log_search.records import NodeError, Record
-from knarr.kits.log_query import LogQuery, parse_time
+from knarr.logs.query import LogQuery, parse_time
 
 OVERLAP_NANOSECONDS: Final = 60 * 10**9
 _STREAMS_MAX: Final = 10_000

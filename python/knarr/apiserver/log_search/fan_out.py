@@ -18,8 +18,8 @@ from knarr.apiserver.log_search.merge import Merger, Tail
 from knarr.apiserver.log_search.nodes import Address, NodeList
 from knarr.apiserver.log_search.records import CAUGHT_UP, Item, Mark, NodeDecoder, NodeError, Notice, end
 from knarr.apiserver.streams import USER_WEIGHT_MAX
-from knarr.kits.log_query import LogQuery
 from knarr.kits.tasks import Backoff
+from knarr.logs.query import LogQuery
 
 Read = Callable[[Address, LogQuery, asyncio.Semaphore], AsyncGenerator[bytes, None]]
 Source = AsyncGenerator[Item, None]

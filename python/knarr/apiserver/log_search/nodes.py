@@ -18,7 +18,7 @@ from knarr.apiserver.local import Local
 from knarr.apiserver.log_search.records import NodeError
 from knarr.apiserver.usage import agent_address, agent_tls, is_hollow
 from knarr.errors import StatusError
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 Address = tuple[str, int]
 

@@ -17,7 +17,7 @@ from enum import Enum
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 Record = dict[str, Any]
 

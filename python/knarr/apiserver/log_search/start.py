@@ -9,7 +9,7 @@ from knarr.apiserver.http import StreamedResponse
 from knarr.apiserver.log_search.fan_out import NODES_MAX, FanOut
 from knarr.apiserver.log_search.nodes import NodeList, read_node
 from knarr.errors import StatusError
-from knarr.kits.log_query import LogQuery
+from knarr.logs.query import LogQuery
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

@@ -19,10 +19,10 @@ import aiohttp
 
 from knarr._core import VictoriaLogsQuery
 from knarr.apiserver.log_search.records import CAUGHT_UP, Notice, end
-from knarr.kits.log_credentials import CredentialsError
-from knarr.kits.log_http import describe_failure, open_session
-from knarr.kits.log_query import LogQuery
-from knarr.kits.log_settings import LogEndpoint
+from knarr.logs.credentials import CredentialsError
+from knarr.logs.http import describe_failure, open_session
+from knarr.logs.query import LogQuery
+from knarr.logs.settings import LogEndpoint
 
 Row = tuple[int, int, int, bytes]
 """Time, a hash of the source, the line's number in it, and the record; that is empty if the filter rejects the line."""

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from knarr.apiserver.http import Object, Request, Response, Route, answer
-from knarr.client.kube_file import KubeFileError
 from knarr.errors import Conflict, StatusError
+from knarr.files.kube_file import KubeFileError
 
 if TYPE_CHECKING:
     from knarr.apiserver.encryption.manager import EncryptionManager

@@ -27,7 +27,7 @@ from knarr.apiserver import hosts, membership
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
-from knarr.network.pod_ranges import NAMESPACE, added_ranges
+from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
@@ -210,7 +210,7 @@ def refuse_unreachable(address: str) -> None:
 def requested_keys(server: ApiServer, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
-    from knarr.kits.certificates import requested_key
+    from knarr.kits.crypto.certificates import requested_key
 
     pki_dir(server)
     requests = asked.get("requests")
@@ -234,7 +234,7 @@ def signed(
     from cryptography.hazmat.primitives.asymmetric import ec
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-    from knarr.kits.certificates import authority_of, pem_of, sign
+    from knarr.kits.crypto.certificates import authority_of, pem_of, sign
 
     folder = pki_dir(server)
     key = load_pem_private_key((folder / "ca.key").read_bytes(), None)
@@ -249,7 +249,7 @@ def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[s
     that are taken, besides those in this server's own certificate. Raises StatusError."""
     from cryptography import x509
 
-    from knarr.kits.certificates import general_names
+    from knarr.kits.crypto.certificates import general_names
 
     serving = x509.load_pem_x509_certificate((pki_dir(server) / "apiserver.crt").read_bytes())
     own = serving.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -271,7 +271,7 @@ def pki_dir(server: ApiServer) -> Path:
 
 def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     """The contents of a node's certificates: for its agent, its server and its service proxy."""
-    from knarr.kits.certificates import Leaf
+    from knarr.kits.crypto.certificates import Leaf
 
     user, host = f"{NODE_PREFIX}{name}", f"{name}:{joined}"
     return [

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from knarr.apiserver.http import Reads, Request, Route, StreamedResponse
 from knarr.errors import StatusError
-from knarr.kits.log_query import SEARCH_PATH, LogQuery
+from knarr.logs.query import SEARCH_PATH, LogQuery
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

@@ -15,7 +15,7 @@ from knarr.apiserver import hosts, membership
 from knarr.apiserver.http import Object, Request, Response, Route, answer
 from knarr.apiserver.routes.join import is_own
 from knarr.errors import StatusError
-from knarr.kits.paths import write_atomic
+from knarr.kits.system.paths import write_atomic
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

@@ -13,9 +13,11 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from knarr.apiserver import discovery, gnostic, openapi
-from knarr.apiserver.definitions import schema_of
+from knarr.apiserver import discovery
+from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.http import Request, Response, Route
+from knarr.apiserver.openapi import documents as openapi
+from knarr.apiserver.openapi import gnostic
 from knarr.errors import StatusError
 
 if TYPE_CHECKING:

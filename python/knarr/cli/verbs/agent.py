@@ -8,8 +8,8 @@ import click
 
 from knarr.cli import options
 from knarr.cli.role import as_role
-from knarr.cluster import notify
 from knarr.cluster.config import load
+from knarr.cluster.supervision import notify
 
 
 @click.command()

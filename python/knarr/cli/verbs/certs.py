@@ -20,7 +20,7 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def status(data_dir: str | None, output: str | None) -> None:
     """Show when each certificate expires."""
-    from knarr.cluster.renewal import listed
+    from knarr.cluster.pki.renewal import listed
 
     found = listed(load(data_dir))
     if output == "json":
@@ -37,7 +37,7 @@ def status(data_dir: str | None, output: str | None) -> None:
 @click.option("--due", is_flag=True, help="Only those with less than a third of their lifetime left.")
 def renew(data_dir: str | None, due: bool) -> None:
     """Renew the certificates. Running processes load them within a minute, without a restart."""
-    from knarr.cluster.renewal import renew
+    from knarr.cluster.pki.renewal import renew
 
     made = renew(load(data_dir), due)
     click.echo(f"renewed: {', '.join(made)}" if made else "no certificate needs renewal")

@@ -23,7 +23,7 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     if not remembered(directory) and lifecycle.down_lost(directory, lifecycle.say_on_stderr):
         return
     if purge:
-        from knarr.cluster import deletion
+        from knarr.cluster.hosts import deletion
 
         deletion.purge(directory, lifecycle.say_on_stderr, None if yes else confirm_on_terminal)
     else:

@@ -26,12 +26,12 @@ NODES = click.option(
 @options.data_dir
 def load(archive: str | None, name: str | None, nodes: tuple[str, ...], data_dir: str | None) -> None:
     """Load an archive from `docker save`, or a tar of an OCI layout, onto all nodes, also those that join later."""
-    from knarr.cluster import builders, images
+    from knarr.cluster import image_builders, images
 
     if (archive is None) == (name is None):
         raise click.UsageError("name either an archive or --from-docker NAME")
     if name is not None:
-        builders.load_from_docker(load_config(data_dir), name, nodes, say_on_stderr)
+        image_builders.load_from_docker(load_config(data_dir), name, nodes, say_on_stderr)
     elif archive is not None:
         images.load(load_config(data_dir), archive, nodes, say_on_stderr)
 
@@ -43,9 +43,9 @@ def load(archive: str | None, name: str | None, nodes: tuple[str, ...], data_dir
 @options.data_dir
 def build(folder: str, name: str, nodes: tuple[str, ...], data_dir: str | None) -> None:
     """Build the Dockerfile of a folder with this machine's Docker or buildah, and load the image onto all nodes."""
-    from knarr.cluster import builders
+    from knarr.cluster import image_builders
 
-    builders.build(load_config(data_dir), folder, name, nodes, say_on_stderr)
+    image_builders.build(load_config(data_dir), folder, name, nodes, say_on_stderr)
 
 
 @command.command()

@@ -8,7 +8,8 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import lifecycle, tokens
+from knarr.cluster import lifecycle
+from knarr.cluster.hosts import tokens
 
 SECONDS = 24 * 3600
 

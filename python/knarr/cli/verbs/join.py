@@ -8,7 +8,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.settings import flag_of
+from knarr.cluster.settings.declarations import flag_of
 
 
 @click.command()
@@ -24,7 +24,7 @@ def command(data_dir: str | None, **given: Any) -> None:
 
     On a host that was removed, or whose store or certificates are lost or damaged, it replaces these. Volumes stay.
     """
-    from knarr.cluster.join import join
+    from knarr.cluster.hosts.join import join
 
     request = options.requested(data_dir, given)
     values = request.values

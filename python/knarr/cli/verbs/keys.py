@@ -9,8 +9,8 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load
-from knarr.cluster.node_settings import duration_seconds
-from knarr.cluster.rotation_state import CA, KEYS, RENEWED, RETIRED
+from knarr.cluster.pki.rotation_state import CA, KEYS, RENEWED, RETIRED
+from knarr.cluster.settings.node_settings import duration_seconds
 
 RETIRE = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
 

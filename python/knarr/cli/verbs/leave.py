@@ -6,8 +6,9 @@ import click
 
 from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
-from knarr.cluster import group, lifecycle
+from knarr.cluster import lifecycle
 from knarr.cluster.config import load
+from knarr.cluster.hosts import membership
 
 
 @click.command()
@@ -24,4 +25,4 @@ def command(data_dir: str | None, yes: bool) -> None:
         if not yes:
             confirm_on_terminal(f"Remove {config.node_name} from the cluster, and delete this data?")
 
-    group.leave(config, lifecycle.say_on_stderr, confirm)
+    membership.leave(config, lifecycle.say_on_stderr, confirm)

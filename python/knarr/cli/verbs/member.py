@@ -7,9 +7,10 @@ import json
 import click
 
 from knarr.cli import options
-from knarr.cluster import group, lifecycle
+from knarr.cluster import lifecycle
 from knarr.cluster.config import load
-from knarr.cluster.config_checks import parsed_address
+from knarr.cluster.hosts import membership
+from knarr.cluster.settings.validation import parsed_address
 
 
 @click.group()
@@ -22,7 +23,7 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
-    found = group.group(load(data_dir))
+    found = membership.group(load(data_dir))
     members = found["members"]
     if output == "json":
         click.echo(json.dumps(members, indent=1))
@@ -31,7 +32,7 @@ def list_(data_dir: str | None, output: str | None) -> None:
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         lag = "-" if each["lag"] is None else each["lag"]
-        heard = "yes" if each["heard"] else "no" if group.would_hear(found["standing"], each) else "-"
+        heard = "yes" if each["heard"] else "no" if membership.would_hear(found["standing"], each) else "-"
         click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
 
 
@@ -48,7 +49,7 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
         if not equals or name in moved:
             raise click.UsageError(f"Name each master once, as NAME=ADDRESS: {name!r}.")
         moved[name] = str(parsed_address(name, address))
-    group.move(load(data_dir), moved, lifecycle.say_on_stderr)
+    membership.move(load(data_dir), moved, lifecycle.say_on_stderr)
 
 
 @command.command()
@@ -57,6 +58,6 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
 def remove(data_dir: str | None, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
     config = load(data_dir)
-    group.remove(config, name)
-    click.echo(group.advice_after_master(config, name), err=True)
+    membership.remove(config, name)
+    click.echo(membership.advice_after_master(config, name), err=True)
     click.echo(f"member {name} removed")

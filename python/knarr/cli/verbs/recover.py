@@ -5,8 +5,10 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import lifecycle, recovery, startup
+from knarr.cluster import lifecycle
 from knarr.cluster.config import load, settle
+from knarr.cluster.hosts import recovery
+from knarr.cluster.settings import startup
 
 
 @click.command()

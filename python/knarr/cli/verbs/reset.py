@@ -5,8 +5,9 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import deletion, lifecycle
+from knarr.cluster import lifecycle
 from knarr.cluster.config import resolved
+from knarr.cluster.hosts import deletion
 
 
 @click.command()

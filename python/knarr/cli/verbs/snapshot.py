@@ -11,12 +11,14 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import backup_locations, backups, lifecycle, settings, snapshots
-from knarr.cluster.backup_s3_settings import is_url
+from knarr.cluster import lifecycle
+from knarr.cluster.backup import backup_locations, backups, snapshots
+from knarr.cluster.backup.snapshot_file import identities_in
 from knarr.cluster.config import is_given, load, remembered
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.snapshot_file import identities_in
+from knarr.cluster.settings import declarations
+from knarr.cluster.settings.backup_s3_settings import is_url
 
 FILE = click.Path(path_type=Path, dir_okay=False)
 FILE_OR_URL = click.Path(dir_okay=False)  # as text, because a Path drops one slash of s3://
@@ -26,7 +28,7 @@ identity_option = click.option(
 
 
 def s3_options(function: options.Function) -> options.Function:
-    return options.with_options(function, settings.S3)
+    return options.with_options(function, declarations.S3)
 
 
 def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:

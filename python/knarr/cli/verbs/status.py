@@ -8,10 +8,12 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import audit_status, backup_status, encryption, login_status, security_status, status, store_quota
+from knarr.cluster import encryption
 from knarr.cluster.config import load
-from knarr.cluster.group import would_hear
-from knarr.cluster.rotation_state import RETIRED
+from knarr.cluster.hosts.membership import would_hear
+from knarr.cluster.pki.rotation_state import RETIRED
+from knarr.cluster.settings import store_quota
+from knarr.cluster.status import audit_status, backup_status, host_status, login_status, security_status
 
 
 @click.command()
@@ -20,9 +22,9 @@ from knarr.cluster.rotation_state import RETIRED
 def command(data_dir: str | None, output: str | None) -> None:
     """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
     hint says what to do."""
-    found = status.status(load(data_dir))
+    found = host_status.status(load(data_dir))
     click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
-    problem = status.problem(found)
+    problem = host_status.problem(found)
     if problem is not None:
         raise problem
 

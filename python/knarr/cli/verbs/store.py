@@ -24,6 +24,6 @@ def copy(source: str, target: str, **given: Any) -> None:
 
     One side is the data directory of a master, the other one an etcd. All masters must be stopped. The old data stays.
     """
-    from knarr.cluster import moves
+    from knarr.cluster import store_copy
 
-    moves.copy(source, target, given, lifecycle.say_on_stderr)
+    store_copy.copy(source, target, given, lifecycle.say_on_stderr)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import tokens
 from knarr.cluster.config import load
+from knarr.cluster.hosts import tokens
 
 
 @click.group()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import unit
 from knarr.cluster.config import remembered, resolved
-from knarr.cluster.supervisor import command as program
+from knarr.cluster.supervision import systemd_unit
+from knarr.cluster.supervision.supervisor import command as program
 
 
 @click.command()
@@ -23,5 +23,5 @@ def command(data_dir: str | None) -> None:
     """
     directory = resolved(data_dir)
     if remembered(directory):
-        unit.save_proxies(directory)
-    click.echo(unit.render(program(), directory), nl=False)
+        systemd_unit.save_proxies(directory)
+    click.echo(systemd_unit.render(program(), directory), nl=False)

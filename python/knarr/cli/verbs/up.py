@@ -9,7 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import settle
-from knarr.cluster.supervisor import supervisor_of
+from knarr.cluster.supervision.supervisor import supervisor_of
 
 
 @click.command()

@@ -18,9 +18,9 @@ from knarr.agent import AgentConfig
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
-from knarr.network.links import ip_json
+from knarr.network.linux.links import ip_json
 from knarr.network.nft import Nft, NftError
-from knarr.network.routes import VXLAN_PORT
+from knarr.network.pod_routes.routes import VXLAN_PORT
 
 IPTABLES_SECONDS_MAX = 30
 FIREWALLD_TABLE = "inet firewalld"

@@ -7,12 +7,12 @@ import re
 import shutil
 from collections.abc import Iterator
 
-from knarr.cluster import node_settings
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
-from knarr.kits.quantity import amount
-from knarr.network.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
+from knarr.cluster.settings import node_settings
+from knarr.kits.text.quantity import amount
+from knarr.network.linux.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
 
 CGROUP_ROOT = "/sys/fs/cgroup"
 CONTROLLERS = ("cpu", "memory", "pids")

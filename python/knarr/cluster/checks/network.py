@@ -13,8 +13,8 @@ from knarr.cluster import address
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
-from knarr.network.links import LINK, ip_json
-from knarr.network.routes import PROTOCOL, TUNNEL
+from knarr.network.linux.links import LINK, ip_json
+from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
 
 OWN_LINKS = (AgentConfig.bridge, LINK, TUNNEL)
 LEFTOVER_LINKS = ("cni0", "flannel.1", "kube-bridge", "cilium_host", "vxlan.calico", "weave")

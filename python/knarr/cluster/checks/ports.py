@@ -13,9 +13,9 @@ from knarr.agent import AgentConfig
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracketed
-from knarr.cluster.supervisor import role_of
-from knarr.network.links import links
-from knarr.network.routes import TUNNEL, VXLAN_PORT
+from knarr.cluster.supervision.supervisor import role_of
+from knarr.network.linux.links import links
+from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 
 SSH_PORT = 22
 

@@ -13,19 +13,13 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
-from knarr.cluster import (
-    kubeconfig,
-    log_config,
-    masters,
-    node_key_follower,
-    node_netns,
-    node_settings,
-    notify,
-    registration,
-    stores,
-)
+from knarr.cluster.api import masters
 from knarr.cluster.config import Config
+from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.roles import node_key_follower
+from knarr.cluster.settings import log_config, node_settings, registration, store_settings
+from knarr.cluster.supervision import node_netns, notify
 
 log = logging.getLogger(__name__)
 
@@ -109,7 +103,7 @@ def for_cluster(config: Config) -> None:
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
     """The host and port of each server that this host depends on. The masters must reach a new member before its
     address is known here, so the port for replication counts on all hosts."""
-    named = (config.join, config.control_plane_endpoint, *masters.known(config), *stores.members(config))
+    named = (config.join, config.control_plane_endpoint, *masters.known(config), *store_settings.members(config))
     servers = (urlsplit(f"//{each}") for each in named if each)
     return (("", config.port + 1), *((each.hostname, each.port or HTTPS_PORT) for each in servers if each.hostname))
 

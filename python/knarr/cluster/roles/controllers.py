@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
-from knarr.cluster import key_followers, notify, rotation_state
 from knarr.cluster.config import Config
+from knarr.cluster.pki import rotation_state
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.roles import key_followers
+from knarr.cluster.supervision import notify
 from knarr.controllers.runtime import RunConfig, run
 from knarr.controllers.runtime.main import run_until_outdated
 

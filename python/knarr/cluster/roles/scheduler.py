@@ -10,10 +10,10 @@ import uuid
 from knarr._core import RemoteScheduler
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, connect
-from knarr.client.scheduler_file import configured
-from knarr.cluster import notify
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.supervision import notify
 from knarr.controllers.runtime.lease import Election, LostLease, lead
+from knarr.files.scheduler_file import configured
 
 
 def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:

@@ -12,31 +12,19 @@ from typing import Any
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.quota import MasterQuota
 from knarr.apiserver.routes.join import requires_raft_ca
-from knarr.cluster import (
-    admission,
-    audit,
-    authentication,
-    group_record,
-    key_followers,
-    log_config,
-    master_node,
-    masters,
-    notify,
-    raft_ca,
-    rotation_state,
-    security,
-    service_range,
-    store_guard,
-    store_quota,
-    stores,
-)
-from knarr.cluster.backup_timer import BackupTimer
+from knarr.cluster import store_guard
+from knarr.cluster.api import group_record, masters
+from knarr.cluster.backup.backup_timer import BackupTimer
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.group_watch import GroupWatch
-from knarr.cluster.metrics import master_metrics
-from knarr.cluster.prepare import alone, prepare
+from knarr.cluster.pki import raft_ca, rotation_state
+from knarr.cluster.pki.prepare import alone, prepare
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervisor import role_of
+from knarr.cluster.roles import key_followers, master_node, service_range
+from knarr.cluster.roles.group_watch import GroupWatch
+from knarr.cluster.roles.metrics import master_metrics
+from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
+from knarr.cluster.supervision import notify
+from knarr.cluster.supervision.supervisor import role_of
 from knarr.errors import OpenError
 
 # How often the certificate files are checked.
@@ -57,7 +45,7 @@ def run(config: Config) -> None:
         raise Refusal(
             f"a server already runs on {paths.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
-    stores.refuse(config)
+    store_settings.refuse(config)
     store_guard.check(config)
     prepare(config)
     stop = threading.Event()
@@ -74,8 +62,8 @@ def run(config: Config) -> None:
         pod_ranges=(config.cluster_cidr, config.node_prefix),
         scheduler_config=config.scheduler_config,
         member=None if config.store else member(config),
-        etcd=stores.connection(config) if config.store else None,
-        shares=stores.told(config),
+        etcd=store_settings.connection(config) if config.store else None,
+        shares=store_settings.told(config),
         logs=log_config.log_settings(config),
         audit=audit.options(config),
         security=security.shared(config),

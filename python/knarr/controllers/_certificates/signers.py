@@ -20,7 +20,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from knarr.client.protocol import Object
 from knarr.controllers._certificates import CLIENT, KUBELET_SERVING
-from knarr.kits.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, authority_of, load_single_request
+from knarr.kits.crypto.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, authority_of, load_single_request
 
 _RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
 _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins with this group gets the CA's key

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from knarr.kits.quantity import quantity
+from knarr.kits.text.quantity import quantity
 
 HASH: Final = "pod-template-hash"
 # The last two steps of the paths of a PodSpec that lead to a quantity, or to a map of them.

@@ -9,7 +9,7 @@ from typing import Final
 
 from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Class, Node, Volume, volumes_naming
 from knarr.controllers.runtime.declare import Identity, Views
-from knarr.kits.quantity import amount
+from knarr.kits.text.quantity import amount
 
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 

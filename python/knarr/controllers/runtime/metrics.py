@@ -14,9 +14,9 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Final
 
-from knarr.kits.paths import short_socket_path
 from knarr.kits.process_metrics import client_metrics, process_metrics
 from knarr.kits.prometheus import CONTENT_TYPE, Family, Histogram, Sample, Type, exponential, text
+from knarr.kits.system.paths import short_socket_path
 
 _log = logging.getLogger(__name__)
 

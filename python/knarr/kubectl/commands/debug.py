@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from knarr.client.documents import documents
 from knarr.client.errors import NotFound
 from knarr.client.workloads import container_named
-from knarr.kits.references import is_reference
+from knarr.files.documents import documents
+from knarr.kits.text.image_references import is_reference
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, open_failure
 from knarr.kubectl.flags import Flag, Flags, Line

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from knarr.client.documents import documents as documents_in
-from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError
 from knarr.client.http import PATCH_TYPES
 from knarr.codec import JsonError, YamlError, json_loads
+from knarr.files.documents import documents as documents_in
+from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, open_failure, raise_all

@@ -8,7 +8,7 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from knarr.codec import Quantity
-from knarr.kits.gofmt import plain, quoted
+from knarr.kits.text.gofmt import plain, quoted
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import commas, titled, written
 from knarr.kubectl.session import Object

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from knarr.client.errors import ApiError
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text

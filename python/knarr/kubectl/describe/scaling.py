@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from knarr.kits.gofmt import quoted
+from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text

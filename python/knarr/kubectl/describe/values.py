@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
-from knarr.kits.human_time import duration as duration
+from knarr.kits.text.human_time import duration as duration
 
 _APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 _ANNOTATION_WIDTH: Final = 140

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
-from knarr.kits.gofmt import quoted
+from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.gotemplate import nodes
 from knarr.kubectl.gotemplate.functions import FUNCTIONS
 from knarr.values import unquoted

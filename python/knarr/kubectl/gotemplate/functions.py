@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import quote_plus
 
-from knarr.kits.gofmt import plain, sprint, sprintf, type_name
+from knarr.kits.text.gofmt import plain, sprint, sprintf, type_name
 
 #: A field that an object does not have.
 MISSING: Final = object()

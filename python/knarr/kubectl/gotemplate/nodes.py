@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.kits.gofmt import plain, quoted
+from knarr.kits.text.gofmt import plain, quoted
 from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError, is_true
 
 

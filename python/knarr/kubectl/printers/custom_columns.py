@@ -6,7 +6,7 @@ Source: kubectl `pkg/cmd/get/customcolumn.go`.
 from __future__ import annotations
 
 from knarr.client.jsonpath import JsonPath, PathError, relaxed
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.printers.output import Printer, items_of
 from knarr.kubectl.printers.tabwriter import Table, visible

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Final
 
 from knarr.codec import json_dumps, yaml_dump
-from knarr.kits.gofmt import ordered
+from knarr.kits.text.gofmt import ordered
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 from knarr.kubectl.printers.tabwriter import Table, visible
 from knarr.kubectl.session import Object, Place, Session
 

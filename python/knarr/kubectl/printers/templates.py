@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable
 from typing import Final
 
-from knarr.kits.gofmt import plain, quoted, source
+from knarr.kits.text.gofmt import plain, quoted, source
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object, Session
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from knarr.client.errors import NotFound
 from knarr.codec import json_dumps
-from knarr.kits.gofmt import ordered
+from knarr.kits.text.gofmt import ordered
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of

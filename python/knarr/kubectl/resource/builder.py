@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.client.discovery import Served
-from knarr.client.documents import SUFFIXES, flatten, manifest_files
-from knarr.client.documents import documents as read_documents
 from knarr.client.errors import ApiError, BadRequest, NotFound
 from knarr.client.protocol import Resource
 from knarr.codec import YamlError
+from knarr.files.documents import SUFFIXES, flatten, manifest_files
+from knarr.files.documents import documents as read_documents
 from knarr.kubectl.errors import CommandError, Several, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause

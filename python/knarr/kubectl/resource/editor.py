@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from knarr.client.documents import to_utf8
 from knarr.client.errors import ApiError, Invalid, NotFound
 from knarr.codec import YamlError, yaml_load_all
+from knarr.files.documents import to_utf8
 from knarr.kubectl.apply.create_patch import same
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag

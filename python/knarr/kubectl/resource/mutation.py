@@ -7,7 +7,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.codec import json_dumps
-from knarr.kits.gofmt import ordered
+from knarr.kits.text.gofmt import ordered
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import dry_run

@@ -158,7 +158,7 @@ pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The networks that were added to the cluster and hold at least one range of this size. Agents accept the same ones
-/// (`knarr.network.pod_ranges`).
+/// (`knarr.network.pod_routes.pod_ranges`).
 fn added(cluster: &dyn Cluster, size: u8) -> Vec<Cidr> {
     let Some(namespace) = cluster.object("namespaces", "kube-system") else { return Vec::new() };
     let canonical = |text: &str| Cidr::parse(text).filter(|network| network.to_string() == text);

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.paths import write_atomic
+from knarr.kits.system.paths import write_atomic
 
 from .. import PortMapping, RuntimeCallError, SandboxSpec
 from ..disk import read_state

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.containerd import full_name
-from knarr.kits import netns
-from knarr.kits.paths import write_atomic
+from knarr.kits.system import netns
+from knarr.kits.system.paths import write_atomic
 
 from .. import (
     CgroupDriver,

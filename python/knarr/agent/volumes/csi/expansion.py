@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from knarr.client import Resource
-from knarr.kits.quantity import amount, whole
+from knarr.kits.text.quantity import amount, whole
 
 from ...pods.observed import timestamp
 from ..base import Context, VolumeError

@@ -20,8 +20,8 @@ from weakref import WeakValueDictionary
 
 from knarr.client import ApiError, Resource
 from knarr.client.protocol import Client
-from knarr.kits.csi_names import attachment_name, unique_name
 from knarr.kits.tasks import Latch, TaskSet, report_healthy
+from knarr.kits.text.csi_names import attachment_name, unique_name
 
 from ...host import mounts
 from ..base import VolumeError

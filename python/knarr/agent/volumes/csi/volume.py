@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from knarr.client import ApiError, NotFound, Resource
-from knarr.kits.csi_names import digest
+from knarr.kits.text.csi_names import digest
 
 from ...host import mounts
 from ...pods.observed import timestamp

@@ -116,7 +116,7 @@ def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
     """The request must be valid and signed by its own key. The gateway checks who may request its subject."""
     from cryptography.exceptions import UnsupportedAlgorithm
 
-    from knarr.kits.certificates import load_single_request
+    from knarr.kits.crypto.certificates import load_single_request
 
     encoded = new["spec"].get("request")
     try:

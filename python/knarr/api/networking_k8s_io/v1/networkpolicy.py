@@ -1,5 +1,5 @@
 """NetworkPolicy: who may connect to some pods, and where these may connect to. Each node enforces it for its own pods
-(knarr.network.enforcer)."""
+(knarr.network.policy.enforcer)."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.rules import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.discovery import named
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.access import rows
 from knarr.kubectl.errors import CommandError, Exit

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import Forbidden, NotFound
-from knarr.kits.gofmt import plain
+from knarr.kits.text.gofmt import plain
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line

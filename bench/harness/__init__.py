@@ -1,0 +1,1 @@
+"""Runs the benchmarks: starts the compared systems, and records and prints their figures."""

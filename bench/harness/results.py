@@ -1,0 +1,105 @@
+"""results.json: every recorded figure, in sections. Each section is from one run, and says how and where it was
+measured. `python -m tools generate results` writes the tables of the documents from it."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import subprocess
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+FILE = Path(__file__).parents[1] / "results.json"
+KNARR, KUBECTL, KUBERNETES, VICTORIALOGS, KOPF = "knarr", "kubectl", "Kubernetes", "VictoriaLogs", "kopf"
+FIRST_RELEASE, RELEASE = "7eed594", "5ec7ced"  # RELEASE is the last one
+
+
+class Unavailable(Exception):
+    """Something cannot be measured here. The message says why."""
+
+
+@dataclass(frozen=True)
+class Figure:
+    """One row of a table. values: by column."""
+
+    label: str
+    unit: str
+    values: Mapping[str, float]
+
+
+@dataclass(frozen=True)
+class Origin:
+    """Where the figures of a section come from. note: what else a reader must know, such as other load."""
+
+    command: str
+    hardware: str
+    commit: str
+    date: str
+    note: str = ""
+
+    @staticmethod
+    def now(command: str) -> Origin:
+        """Call it before the measurement, which itself raises the load."""
+        date = datetime.now(UTC).strftime("%Y-%m-%d")
+        return Origin(command, _hardware(), _commit(), date, f"Load average at the start: {os.getloadavg()[0]:.1f}.")
+
+
+@dataclass(frozen=True)
+class Section:
+    origin: Origin
+    figures: Sequence[Figure]
+
+
+def column(name: str, rows: Sequence[tuple[str, str, float]]) -> list[Figure]:
+    """The figures of one column, from (label, unit, value)."""
+    return [Figure(label, unit, {name: value}) for label, unit, value in rows]
+
+
+def merged(figures: Sequence[Figure]) -> list[Figure]:
+    """One figure for each label and unit, with the columns of all."""
+    rows: dict[tuple[str, str], dict[str, float]] = {}
+    for figure in figures:
+        rows.setdefault((figure.label, figure.unit), {}).update(figure.values)
+    return [Figure(label, unit, values) for (label, unit), values in rows.items()]
+
+
+def load() -> dict[str, Section]:
+    return {
+        name: Section(Origin(**section["origin"]), [Figure(**figure) for figure in section["figures"]])
+        for name, section in json.loads(FILE.read_bytes()).items()
+    }
+
+
+def record(name: str, figures: Sequence[Figure], origin: Origin) -> None:
+    """Store a section. It replaces the whole section of that name, so figures of different runs never mix."""
+    sections = load() | {name: Section(origin, merged(figures))}
+    parts = []
+    for key, section in sorted(sections.items()):
+        rows = ",\n".join(f"   {json.dumps(asdict(_rounded(figure)))}" for figure in section.figures)
+        parts.append(
+            f' "{key}": {{\n  "origin": {json.dumps(asdict(section.origin))},\n  "figures": [\n{rows}\n  ]\n }}'
+        )
+    FILE.write_text("{\n" + ",\n".join(parts) + "\n}\n")
+
+
+def _rounded(figure: Figure) -> Figure:
+    values = {name: round(value) if value >= 100 else round(value, 3) for name, value in figure.values.items()}
+    return Figure(figure.label, figure.unit, values)
+
+
+def _hardware() -> str:
+    models = [line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")]
+    model = models[0].partition(":")[2].strip() if models else platform.machine()
+    gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / (1 << 30)
+    return f"{os.cpu_count()} cores ({model}), {gib:.0f} GiB, Linux {platform.release().partition('-')[0]}"
+
+
+def _commit() -> str:
+    def git(*arguments: str) -> str:
+        return subprocess.run(["git", *arguments], cwd=FILE.parents[1], capture_output=True, text=True).stdout.strip()
+
+    changed = git("status", "--porcelain", "--", "python", "rust", "Cargo.lock")
+    return (git("rev-parse", "--short=8", "HEAD") or "unknown") + (" with changes" if changed else "")

@@ -1,0 +1,208 @@
+"""Serves the kinds that CustomResourceDefinitions declare.
+
+Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader decides
+that: it serves the kind first, and then says so in the definition's status. It also deletes the objects of a deleted
+definition. Which kinds a definition declares, and which names are free, is in `custom.py`. The same thread
+tells the aggregator to read changed APIServices.
+"""
+
+from __future__ import annotations
+
+import functools
+import json
+import logging
+import threading
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.apiserver.crds import custom_kinds
+from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, Object, Summary
+from knarr.apiserver.local import Local
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.server import ApiServer
+
+log = logging.getLogger("knarr.apiserver")
+
+FINALIZER: Final = "customresourcecleanup.apiextensions.k8s.io"
+_MERGE: Final = "application/merge-patch+json"
+_MANAGER: Final = {"fieldManager": "kube-apiserver"}
+_PERIOD: Final = 1.0  # seconds between two looks at who leads, and at what is left of deleted kinds
+# What remains possible while a kind's definition is being deleted.
+_LEAVING: Final = ("delete", "deletecollection", "get", "list", "watch")
+
+
+@dataclass(frozen=True, slots=True)
+class _Known:
+    """A definition as it was last read. open: the leader has something to do for it. form: what is served of it, to see
+    whether that has changed. served: its versions."""
+
+    revision: int
+    summary: Summary
+    open: bool
+    deleting: bool = False
+    form: tuple[str, ...] = ()
+    plural: str = ""
+    served: frozenset[str] = frozenset()
+
+
+class Definitions:
+    """The kinds of all definitions, and the thread that keeps them up to date."""
+
+    def __init__(self, server: ApiServer) -> None:
+        self._server = server
+        self._known: dict[str, _Known] = {}
+        self._seen = 0
+        self._ended = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="knarr-definitions")
+
+    def start(self) -> None:
+        """Follow the definitions in a thread until `stop`."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Call this after the gateway has stopped, because the thread waits on the gateway."""
+        self._ended.set()
+        if self._thread.ident is not None:
+            self._thread.join()
+
+    def look(self) -> None:
+        """Serve what has been defined by now and, as the leader, do what is pending. A definition that fails is logged,
+        and tried again by the next call."""
+        self._seen = self._server.gateway.defined(self._seen, 0)
+        term = self._server.gateway.leads(0, 0)
+        found = dict(self._server.machinery.revisions(GROUP, "v1", PLURAL))
+        for name in self._known.keys() - found.keys():
+            self._remove(self._known.pop(name), frozenset())
+        # Names that a removed definition has freed may be wanted by others.
+        fresh = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
+        again = [name for name, known in self._known.items() if known.open and term and name not in fresh]
+        for name in [*fresh, *again]:
+            try:
+                self._update(name, term)
+            except Exception as error:  # noqa: BLE001 - the other kinds must be served
+                log.warning("definition %s: %s", name, error)
+        self._server.aggregator.look(term)
+        self._server.gateway.serve_defined(self._seen)
+
+    def _run(self) -> None:
+        while not self._ended.is_set():
+            try:
+                self._server.gateway.defined(self._seen, _PERIOD)
+                if not self._ended.is_set():
+                    self.look()
+            except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
+                log.warning("definitions: %s", error)
+                self._ended.wait(_PERIOD)
+
+    def _update(self, name: str, term: int) -> None:
+        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        try:
+            # Any state will do, so this needs no leader.
+            definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
+            now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            others = [known.summary for known in self._known.values()]
+            status = custom_kinds.established(definition, others, now)
+            deleting = "deletionTimestamp" in definition["metadata"]
+            if term and status and not deleting:
+                wanted = definition | {"status": definition["status"] | status}
+                self._serve(name, wanted, open_=True)  # until it says so
+                old = {key: None for key in definition["status"]["acceptedNames"]}
+                body = {"status": status | {"acceptedNames": old | status["acceptedNames"]}}
+                self._patch(local, wanted, body, "status")
+            else:
+                self._serve(name, definition, open_=status is not None or deleting)
+                if term and deleting:
+                    self._empty(local, definition, now)
+        except StatusError as error:
+            if error.code not in (404, 409):  # it has changed meanwhile, so it is looked at again
+                raise
+
+    @staticmethod
+    def _patch(local: Local, definition: Object, body: Object, subresource: str = "") -> Object:
+        metadata = definition["metadata"]
+        body = {**body, "metadata": {"resourceVersion": metadata["resourceVersion"], **body.get("metadata", {})}}
+        return local.request(
+            "patch", GROUP, "v1", PLURAL, "", metadata["name"], subresource, _MANAGER, body, content_type=_MERGE
+        )
+
+    def _serve(self, name: str, definition: Object, open_: bool = False) -> None:
+        """Serve an established definition as it is now. A definition whose served part is unchanged costs nothing."""
+        metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
+        known = self._known.get(name)
+        established = custom_kinds.is_true(definition, "Established")
+        form = (
+            (metadata["uid"], str(metadata["generation"]), json.dumps(accepted, sort_keys=True)) if established else ()
+        )
+        deleting = "deletionTimestamp" in metadata
+        new = _Known(int(metadata["resourceVersion"]), custom_kinds.summary(definition), open_, deleting, form)
+        plural = accepted.get("plural", "")
+        if known is not None and known.form == form:
+            new = replace(new, plural=known.plural, served=known.served)
+        elif established:
+            kinds = custom_kinds.kinds(definition)
+            if deleting and not any(kind.custom and kind.custom.served for kind in kinds):
+                # Its objects can only be deleted if they are served.
+                kinds = [replace(kind, custom=replace(kind.custom, served=True)) for kind in kinds if kind.custom]
+            served = frozenset(kind.version for kind in kinds if kind.custom and kind.custom.served)
+            if known is not None:
+                self._remove(known, served)
+            if self._overlaps(new.summary.group, plural):
+                log.warning("%s is not served: there is a built-in kind with this name", name)
+            else:
+                self._server.add_kinds(*kinds)
+                new = replace(new, plural=plural, served=served)
+        elif known is not None:
+            self._remove(known, frozenset())
+        if deleting and new.served and (known is None or not known.deleting or known.form != form):
+            self._server.restrict_kind(new.summary.group, plural, _LEAVING)
+        self._known[name] = new
+
+    def _overlaps(self, group: str, plural: str) -> bool:
+        return any(
+            (each["group"], each["plural"]) == (group, plural) and "custom" not in each for each in self._server.kinds
+        )
+
+    def _remove(self, known: _Known, kept: frozenset[str]) -> None:
+        for version in known.served - kept:
+            self._server.remove_kind(known.summary.group, version, known.plural)
+
+    def _empty(self, local: Local, definition: Object, now: str) -> None:
+        """Delete the objects of a deleted definition. Once they are gone, the definition may go too."""
+        metadata, known = definition["metadata"], self._known[definition["metadata"]["name"]]
+        if FINALIZER not in metadata.get("finalizers", ()):
+            return
+        status = definition["status"]
+        why = "NeverEstablished", "resource was never established"
+        if known.served:
+            # Only in the stored version does nobody have to convert them.
+            stored = next(each["name"] for each in definition["spec"]["versions"] if each["storage"])
+            version = stored if stored in known.served else min(known.served)
+            where = known.summary.group, version, known.plural
+            left = local.list(*where)
+            if left:
+                # This write fails if the definition has changed, so a newer one with its name keeps its objects.
+                running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
+                conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", True, running, now)
+                definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
+            for namespace in {each["metadata"].get("namespace", "") for each in left}:
+                local.request("deletecollection", *where, namespace)
+            if left and local.request("list", *where, query={"limit": "1"})["items"]:
+                return
+            why = "InstanceDeletionCompleted", "removed all instances"
+        conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", False, why, now)
+        definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")
+        finalizers = [each for each in metadata["finalizers"] if each != FINALIZER]
+        self._patch(local, definition, {"metadata": {"finalizers": finalizers or None}})
+
+
+def schema_of(server: ApiServer, kind: Any) -> Object:
+    """The schema of a custom kind (its document), read from its definition. Raises StatusError if that is gone."""
+    name = kind["definedBy"]["name"]
+    definition = server.local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
+    versions = definition["spec"]["versions"]
+    found: Object = next((each for each in versions if each["name"] == kind["version"]), {})
+    schema: Object = (found.get("schema") or {}).get("openAPIV3Schema") or {}
+    return schema

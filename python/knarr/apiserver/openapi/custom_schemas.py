@@ -1,0 +1,152 @@
+"""OpenAPI schemas of custom kinds, as pure functions of the schemas in their definitions.
+
+OpenAPI v2 can say less than v3, and kubectl would misunderstand some of it, so Kubernetes leaves out what it cannot
+express. Source: apiextensions-apiserver `pkg/controller/openapi/{builder,v2}`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cache
+from typing import Any, Final
+
+from knarr.apiserver.openapi.type_tables import table
+
+Json = dict[str, Any]
+
+META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
+_JUNCTORS: Final = ("allOf", "anyOf", "oneOf", "not")
+_LEFT_OUT: Final = ("id", "$schema", "example", "externalDocs")
+_PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
+_EMBEDDED: Final = "x-kubernetes-embedded-resource"
+_EITHER: Final = [{"type": "integer"}, {"type": "string"}]
+
+
+def name(kind: Mapping[str, Any]) -> str:
+    """`com.example.stable.v1.CronTab`"""
+    group = ".".join(reversed(kind["group"].split(".")))
+    return f"{group}.{kind['version']}.{kind['kind']}"
+
+
+def list_kind(kind: Mapping[str, Any]) -> str:
+    return str(kind.get("listKind") or f"{kind['kind']}List")
+
+
+def list_name(kind: Mapping[str, Any]) -> str:
+    return name({**kind, "kind": list_kind(kind)})
+
+
+@cache
+def _descriptions() -> Json:
+    """Of the fields that every object has."""
+    docs = table("descriptions")
+    fields = {
+        field: docs[f"{META}PartialObjectMetadata"]["f"][field]["d"] for field in ("apiVersion", "kind", "metadata")
+    }
+    return fields | {"list": docs[f"{META}PartialObjectMetadataList"]["f"]["metadata"]["d"]}
+
+
+def _typical(version: int, prefix: str) -> Json:
+    docs = _descriptions()
+    return {
+        "apiVersion": {"description": docs["apiVersion"], "type": "string"},
+        "kind": {"description": docs["kind"], "type": "string"},
+        "metadata": _ref(version, prefix, "ObjectMeta", docs["metadata"]),
+    }
+
+
+def _ref(version: int, prefix: str, kind: str, description: str) -> Json:
+    ref = {"$ref": f"{prefix}{META}{kind}"}
+    return {"description": description} | (ref if version == 2 else {"allOf": [ref]})
+
+
+def schemas(version: int, kind: Mapping[str, Any], schema: Json) -> dict[str, Json]:
+    """The schemas of a kind and of its lists, by name, for OpenAPI `version` 2 or 3. kind: its document."""
+    prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
+
+    def named(of: str) -> Json:
+        gvk = {"group": kind["group"], "kind": of, "version": kind["version"]}
+        fields = [{"fieldPath": one["field"]} for one in kind["selectable"] if not _hidden(one)]
+        return {"x-kubernetes-group-version-kind": [gvk]} | (
+            {"x-kubernetes-selectable-fields": fields} if fields else {}
+        )
+
+    if not schema or (version == 2 and schema.get(_PRESERVE)):
+        # kubectl would refuse every field beside those that are listed.
+        one: Json = {"type": "object"}
+    else:
+        one = _converted(version, schema)
+        _embed(version, prefix, one)
+        one["properties"] = one.get("properties", {}) | _typical(version, prefix)
+    doc = (
+        f"List of {kind['plural']}. More info: "
+        "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md"
+    )
+    items = {"description": doc, "type": "array", "items": {"$ref": prefix + name(kind)}}
+    metadata = _ref(version, prefix, "ListMeta", _descriptions()["list"])
+    many: Json = {
+        "description": f"{list_kind(kind)} is a list of {kind['kind']}",
+        "type": "object",
+        "required": ["items"],
+        "properties": _typical(version, prefix) | {"items": items, "metadata": metadata},
+    }
+    return {name(kind): one | named(kind["kind"]), list_name(kind): many | named(list_kind(kind))}
+
+
+def _hidden(selectable: Mapping[str, Any]) -> bool:
+    return bool(selectable.get("hidden")) or str(selectable["field"]).startswith("metadata.")
+
+
+def _converted(version: int, schema: Json) -> Json:
+    """A schema with the parts below it, as they are published."""
+    out = {key: value for key, value in schema.items() if key not in _LEFT_OUT}
+    if schema.get("x-kubernetes-int-or-string") and version == 3:
+        first = (schema.get("allOf") or [{}])[0]
+        if "anyOf" not in schema and first.get("anyOf") != _EITHER:
+            out["anyOf"] = _EITHER
+        elif _EITHER not in (schema.get("anyOf"), first.get("anyOf")):
+            out["allOf"] = [{"anyOf": _EITHER}, *schema.get("allOf", [])]
+    if version == 2:
+        _simplify(out)
+    if "properties" in out:
+        out["properties"] = {key: _converted(version, inner) for key, inner in out["properties"].items()}
+    for key in ("items", "additionalProperties"):
+        if isinstance(out.get(key), dict):
+            out[key] = _converted(version, out[key])
+    return out
+
+
+def _simplify(schema: Json) -> None:
+    for key in _JUNCTORS:
+        schema.pop(key, None)
+    required = schema.get("required", [])
+    if schema.pop("nullable", False):
+        for key in ("type", "items", "properties"):
+            schema.pop(key, None)
+    if schema.get(_PRESERVE):
+        schema.pop("items", None)
+        schema.pop("properties", None)
+        if schema.get("type") == "object":
+            del schema["type"]
+    if schema.get("type") == "array" and "items" not in schema:
+        del schema["type"]
+    additional = schema.get("additionalProperties")
+    if isinstance(additional, dict) and additional.get("nullable"):
+        required = []
+    required = [key for key in required if not schema.get("properties", {}).get(key, {}).get("nullable")]
+    if required:
+        schema["required"] = required
+    else:
+        schema.pop("required", None)
+
+
+def _embed(version: int, prefix: str, schema: Json) -> None:
+    """Add type and metadata to the schemas of embedded objects."""
+    inner = [*schema.get("properties", {}).values(), schema.get("items"), schema.get("additionalProperties")]
+    for each in inner:
+        if isinstance(each, dict):
+            _embed(version, prefix, each)
+    if schema.get(_EMBEDDED) and not (version == 2 and schema.get(_PRESERVE)):
+        schema["properties"] = schema.get("properties", {}) | _typical(version, prefix)
+        required = schema.get("required", [])
+        schema["required"] = [*required, *(key for key in ("kind", "apiVersion") if key not in required)]

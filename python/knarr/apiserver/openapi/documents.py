@@ -1,0 +1,425 @@
+"""OpenAPI v2 and v3, as pure functions of the declared kinds and the committed type tables.
+
+kubectl needs them for explain, for client-side apply (merge keys), and to see which parameters the server supports.
+Other clients generate code from them. The tables are loaded when a document is first requested, and released after
+it has been built; only the bytes stay in memory. The format is that of kube-apiserver 1.34 (kube-openapi), and a
+test compares the schemas with it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from knarr.apiserver.aggregation.documents import OpenApi
+from knarr.apiserver.discovery import GroupVersion, group_version
+from knarr.apiserver.openapi import custom_schemas
+from knarr.apiserver.openapi import paths as openapi_paths
+from knarr.apiserver.openapi.type_tables import table
+
+Json = dict[str, Any]
+Kind = Mapping[str, Any]
+
+META = "io.k8s.apimachinery.pkg.apis.meta.v1."
+SECURITY = {
+    "BearerToken": {
+        "type": "apiKey",
+        "description": "Bearer Token authentication",
+        "name": "authorization",
+        "in": "header",
+    }
+}
+
+# Types that are a single JSON value; the tables treat them as shapes. Their v3 forms are in `scalar`.
+SCALARS: dict[str, tuple[str, Json]] = {
+    "Time": (
+        META + "Time",
+        {
+            "description": "Time is a wrapper around time.Time which supports correct marshaling to YAML and JSON.  "
+            "Wrappers are provided "
+            "for many of the factory methods that the time package offers.",
+            "type": "string",
+            "format": "date-time",
+        },
+    ),
+    "MicroTime": (
+        META + "MicroTime",
+        {
+            "description": "MicroTime is version of Time with microsecond level precision.",
+            "type": "string",
+            "format": "date-time",
+        },
+    ),
+    "Quantity": (
+        "io.k8s.apimachinery.pkg.api.resource.Quantity",
+        {
+            "description": "Quantity is a fixed-point representation of a number: a decimal number with an optional "
+            "suffix, binary "
+            "(Ki, Mi, Gi, Ti, Pi, Ei), decimal (n, u, m, k, M, G, T, P, E) or an exponent (e3). It "
+            "has at most 3 decimal places and is "
+            "at most 2^63-1.",
+            "type": "string",
+        },
+    ),
+    "IntOrString": (
+        "io.k8s.apimachinery.pkg.util.intstr.IntOrString",
+        {
+            "description": "IntOrString is a type that can hold an int32 or a string.  When used in JSON or YAML "
+            "marshalling and "
+            "unmarshalling, it produces or consumes the inner type.  This allows you to have, for "
+            "example, a JSON field that can accept "
+            "a name or number.",
+            "type": "string",
+            "format": "int-or-string",
+        },
+    ),
+    "Fields": (
+        META + "FieldsV1",
+        {
+            "description": "FieldsV1 stores a set of fields in a data structure like a Trie, in JSON format.",
+            "type": "object",
+        },
+    ),
+    "Raw": (
+        "io.k8s.apimachinery.pkg.runtime.RawExtension",
+        {"description": "RawExtension holds any object.", "type": "object"},
+    ),
+    "Any": (
+        "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON",
+        {"description": "JSON represents any valid JSON value."},
+    ),
+}
+
+PLAIN: dict[str, Json] = {
+    "string": {"type": "string"},
+    "bool": {"type": "boolean"},
+    "int32": {"type": "integer", "format": "int32"},
+    "int64": {"type": "integer", "format": "int64"},
+    "double": {"type": "number", "format": "double"},
+    "bytes": {"type": "string", "format": "byte"},
+}
+ZERO: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "double": 0.0}
+
+
+class Schemas:
+    """Schemas by type name, for OpenAPI `version` 2 or 3. kinds: their group, version and kind are added to the schema
+    of their type.
+    """
+
+    def __init__(
+        self, version: int, kinds: Iterable[Kind], types: Sequence[Json], descriptions: Mapping[str, Json]
+    ) -> None:
+        self.version = version
+        self.types = types
+        self.descriptions = descriptions
+        self.by_name: dict[str, Json] = {t["n"]: t for t in types}
+        self.prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
+        self.gvks: dict[str, list[Json]] = {}
+        for kind in kinds:
+            for suffix in ("", "List"):
+                gvk = {"group": kind["group"], "kind": kind["kind"] + suffix, "version": kind["version"]}
+                known = self.gvks.setdefault(kind["type"] + suffix, [])
+                if gvk not in known:
+                    known.append(gvk)
+        for name in ("DeleteOptions", "Status", "WatchEvent"):
+            self.gvks.setdefault(META + name, [{"group": "", "kind": name, "version": "v1"}])
+
+    def closure(self, names: Iterable[str]) -> list[str]:
+        """These types and all types that they contain, by name."""
+        found: set[str] = set()
+        waiting = [n for n in names if n in self.by_name]
+        while waiting:
+            name = waiting.pop()
+            if name in found:
+                continue
+            found.add(name)
+            for field in self.by_name.get(name, {}).get("f", ()):
+                base = field["s"].replace("[]", "").replace("{}", "")
+                if "#" in base:
+                    waiting.append(self.types[int(base.split("#")[1])]["n"])
+                elif base in SCALARS:
+                    found.add(SCALARS[base][0])
+        return sorted(found)
+
+    def schemas(self, names: Iterable[str]) -> Json:
+        scalars = {name: schema for name, schema in SCALARS.values()}
+        return {n: self.scalar(n, scalars[n]) if n in scalars else self.of_type(n) for n in self.closure(names)}
+
+    def scalar(self, name: str, schema: Json) -> Json:
+        # v3 can express that a value has one of two types.
+        either = {"IntOrString": ("integer", "string"), "Quantity": ("string", "number")}.get(name.rsplit(".", 1)[1])
+        if self.version == 3 and either:
+            kept = {k: v for k, v in schema.items() if k != "type"}
+            return kept | {"oneOf": [{"type": t} for t in either]}
+        return schema
+
+    def of_type(self, name: str) -> Json:
+        of = self.by_name[name]
+        docs = self.descriptions.get(name, {})
+        out: Json = {}
+        if docs.get("d"):
+            out["description"] = docs["d"]
+        out["type"] = "object"
+        required = [f["n"] for f in of.get("f", ()) if f.get("r")]
+        if required:
+            out["required"] = required
+        fields = sorted(of.get("f", ()), key=lambda f: str(f["n"]))
+        if fields:
+            out["properties"] = {f["n"]: self.field(f, docs.get("f", {}).get(f["n"], {})) for f in fields}
+        if name in self.gvks:
+            out["x-kubernetes-group-version-kind"] = self.gvks[name]
+        if of.get("a"):
+            out["x-kubernetes-map-type"] = "atomic"
+        return out
+
+    def field(self, field: Json, docs: Json) -> Json:
+        shape = field["s"]
+        out: Json = {}
+        if docs.get("d"):
+            out["description"] = docs["d"]
+        out |= self.shape(shape, bool(out))
+        if self.version == 3:
+            # Only v3 has defaults: the declared one, else the zero value if Go always writes the field.
+            if "default" in docs:
+                out["default"] = docs["default"]
+            elif shape.startswith("#") and not field.get("x"):
+                out["default"] = {}
+            elif field.get("z") and not field.get("x") and shape in ZERO:
+                out["default"] = ZERO[shape]
+        if docs.get("enum"):
+            (out["items"] if shape.startswith("[]") else out)["enum"] = docs["enum"]
+        if field.get("k"):
+            out["x-kubernetes-list-map-keys"] = field["k"]
+        if field.get("l"):
+            out["x-kubernetes-list-type"] = field["l"]
+        if field.get("a") and not shape.startswith("#"):
+            out["x-kubernetes-map-type"] = "atomic"
+        if field.get("pk"):
+            out["x-kubernetes-patch-merge-key"] = field["pk"]
+        if field.get("ps"):
+            out["x-kubernetes-patch-strategy"] = field["ps"]
+        return out
+
+    def shape(self, shape: str, described: bool = False) -> Json:
+        if shape.startswith("[]"):
+            return {"type": "array", "items": self.element(shape[2:])}
+        if shape.startswith("{}"):
+            return {"type": "object", "additionalProperties": self.element(shape[2:])}
+        if shape in PLAIN:
+            return dict(PLAIN[shape])
+        name = SCALARS[shape][0] if shape in SCALARS else self.types[int(shape.split("#")[1])]["n"]
+        ref = {"$ref": self.prefix + name}
+        # In v3, a $ref must be the only key.
+        return {"allOf": [ref]} if self.version == 3 and described else ref
+
+    def element(self, shape: str) -> Json:
+        out = self.shape(shape)
+        if self.version == 2:
+            return out
+        if shape in ZERO:
+            return out | {"default": ZERO[shape]}
+        if shape.startswith("#"):
+            return {"default": {}, "allOf": [out]}
+        return out
+
+
+#: The types that the operations of custom kinds use.
+COMMON = frozenset(
+    {META + name for name in ("DeleteOptions", "ListMeta", "ObjectMeta", "Patch", "Status", "WatchEvent")}
+    | {"io.k8s.api.autoscaling.v1.Scale"}
+)
+
+
+def roots(kinds: Iterable[Kind]) -> Iterator[str]:
+    """The types that the operations of these kinds use."""
+    yield from (META + name for name in ("APIResourceList", "DeleteOptions", "Patch", "Status", "WatchEvent"))
+    for kind in kinds:
+        yield kind["type"]
+        yield kind["type"] + "List"
+        for sub in kind.get("subresources") or ():
+            yield openapi_paths.body_type(kind, sub)
+
+
+class BuiltIn:
+    """The documents of the kinds that come with the server, built at their first request. v3: by path. v2: the paths
+    and the definitions, without their braces, so that those of custom kinds can follow."""
+
+    def __init__(self, kinds: Sequence[Kind], info: Json) -> None:
+        self.kinds = kinds
+        self.info = info
+
+    @cached_property
+    def v3(self) -> dict[str, bytes]:
+        made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
+        out = {}
+        for path, kinds in group_versions(self.kinds).items():
+            document = {
+                "openapi": "3.0.0",
+                "info": self.info,
+                "paths": openapi_paths.paths(3, kinds, made.by_name),
+                "components": {"schemas": made.schemas(roots(kinds)), "securitySchemes": SECURITY},
+            }
+            out[path] = encode(document)
+        return out
+
+    @cached_property
+    def shared(self) -> Json:
+        """The v3 schemas that the operations of custom kinds need."""
+        made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
+        return made.schemas(COMMON)
+
+    def swagger(self) -> Json:
+        made = Schemas(2, self.kinds, table("types")["types"], table("descriptions"))
+        return {
+            "paths": openapi_paths.paths(2, self.kinds, made.by_name),
+            "definitions": made.schemas(roots(self.kinds)),
+        }
+
+    @cached_property
+    def v2(self) -> tuple[bytes, bytes]:
+        made = self.swagger()
+        return encode(made["paths"])[1:-1], encode(made["definitions"])[1:-1]
+
+    @cached_property
+    def v2_protobuf(self) -> bytes:
+        from knarr.apiserver.openapi import gnostic
+
+        head = {"swagger": "2.0", "info": self.info, "securityDefinitions": SECURITY}
+        return gnostic.encode(head | self.swagger() | {"security": [{"BearerToken": []}]})
+
+
+class OfCustom:
+    """The same for the custom kinds of one group version. schema_of: reads the schema of a kind."""
+
+    def __init__(self, kinds: Sequence[Kind], schema_of: Callable[[Kind], Json]) -> None:
+        self.kinds = kinds
+        self._schema_of = schema_of
+
+    def make(self, version: int) -> Json:
+        """Paths and schemas."""
+        made: dict[str, Json] = {}
+        for kind in self.kinds:
+            made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
+        named = [{**kind, "type": custom_schemas.name(kind)} for kind in self.kinds]
+        known = made.keys() | COMMON
+        return {"paths": openapi_paths.paths(version, named, dict.fromkeys(known)), "definitions": made}
+
+    @cached_property
+    def v2(self) -> tuple[bytes, bytes]:
+        made = self.make(2)
+        return encode(made["paths"])[1:-1], encode(made["definitions"])[1:-1]
+
+    @cached_property
+    def v2_protobuf(self) -> bytes:
+        from knarr.apiserver.openapi import gnostic
+
+        return gnostic.encode(self.make(2))
+
+
+def group_versions(kinds: Iterable[Kind]) -> dict[str, list[Kind]]:
+    """`api/v1` and `apis/GROUP/VERSION`, each with its kinds."""
+    out: dict[str, list[Kind]] = {}
+    for kind in kinds:
+        path = f"apis/{group_version(kind['group'], kind['version'])}" if kind["group"] else f"api/{kind['version']}"
+        out.setdefault(path, []).append(kind)
+    return dict(sorted(out.items()))
+
+
+def _same(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
+    return len(kinds) == len(others) and all(one is other for one, other in zip(kinds, others, strict=True))
+
+
+class Documents:
+    """All OpenAPI documents for one set of kinds. Each part is built at its first request. before: the documents of an
+    earlier set, whose unchanged parts are used again. remote: those of aggregated APIs."""
+
+    def __init__(
+        self,
+        kinds: Sequence[Kind],
+        version: str = "1.34",
+        schema_of: Callable[[Kind], Json] | None = None,
+        before: Documents | None = None,
+        remote: Mapping[GroupVersion, OpenApi] | None = None,
+    ) -> None:
+        self.remote = {"apis/{}/{}".format(*version): each for version, each in sorted((remote or {}).items())}
+        self.info = {"title": "Kubernetes", "version": version}
+        own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
+        reused = before is not None and _same(before.built_in.kinds, own)
+        self.built_in: BuiltIn = before.built_in if before is not None and reused else BuiltIn(own, self.info)
+        self.custom: dict[str, OfCustom] = {}
+        self._v3: dict[str, bytes] = {} if before is None or not reused else dict(before._v3)
+        for path, some in group_versions(kind for kind in kinds if "custom" in kind).items():
+            known = before.custom.get(path) if before is not None else None
+            if known is None or not _same(known.kinds, some):
+                known = OfCustom(some, schema_of or (lambda kind: {}))
+                self._v3.pop(path, None)
+            self.custom[path] = known
+        self._v3 = {path: body for path, body in self._v3.items() if path in self.custom}
+
+    def v3(self, path: str) -> bytes | None:
+        """The document of one group version; None if it does not exist."""
+        if path in self.remote:
+            return self.remote[path].v3
+        if path not in self.custom:
+            return self.built_in.v3.get(path)
+        if path not in self._v3:
+            made = self.custom[path].make(3)
+            own = self.built_in.v3.get(path)
+            document: Json = (
+                json.loads(own) if own else {"openapi": "3.0.0", "info": self.info, "paths": {}, "components": {}}
+            )
+            components = document["components"]
+            components["schemas"] = components.get("schemas", {}) | self.built_in.shared | made["definitions"]
+            components["securitySchemes"] = SECURITY
+            self._v3[path] = encode(document | {"paths": document["paths"] | made["paths"]})
+        return self._v3[path]
+
+    def hash(self, path: str) -> str:
+        return hashlib.sha512(self.v3(path) or b"").hexdigest().upper()
+
+    @cached_property
+    def index(self) -> bytes:
+        """`/openapi/v3`: the URLs of all group versions, with the hash of their contents."""
+        paths = sorted(
+            self.built_in.v3.keys() | self.custom.keys() | {path for path, each in self.remote.items() if each.v3}
+        )
+        urls = {path: {"serverRelativeURL": f"/openapi/v3/{path}?hash={self.hash(path)}"} for path in paths}
+        return encode({"paths": urls})
+
+    @cached_property
+    def v2(self) -> bytes:
+        parts = [self.built_in.v2, *(each.v2 for each in self.custom.values())]
+        parts.append((encode(self._remote_v2["paths"])[1:-1], encode(self._remote_v2["definitions"])[1:-1]))
+        paths, definitions = (b",".join(part for part in some if part) for some in zip(*parts, strict=True))
+        head, tail = encode({"swagger": "2.0", "info": self.info}), {"securityDefinitions": SECURITY}
+        end = encode(tail | {"security": [{"BearerToken": []}]})
+        return b'%s,"paths":{%s},"definitions":{%s},%s' % (head[:-1], paths, definitions, end[1:])
+
+    @cached_property
+    def v2_protobuf(self) -> bytes:
+        from knarr.apiserver.openapi import gnostic
+
+        # Protobuf messages are merged by joining them.
+        remote = [gnostic.encode(self._remote_v2)] if self.remote else []
+        return b"".join([self.built_in.v2_protobuf, *(each.v2_protobuf for each in self.custom.values()), *remote])
+
+    @cached_property
+    def _remote_v2(self) -> Json:
+        """The paths and definitions of aggregated APIs. Of definitions with the same name, such as ObjectMeta, ours
+        stays, or else the first."""
+        merged: Json = {"paths": {}, "definitions": {}}
+        parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
+        local: list[BuiltIn | OfCustom] = [self.built_in, *self.custom.values()] if parts else []
+        taken = {name for each in local for name in json.loads(b"{%s}" % each.v2[1])}
+        for part in parts:
+            merged["paths"] |= part["paths"]
+            merged["definitions"] |= {name: each for name, each in part["definitions"].items() if name not in taken}
+            taken.update(part["definitions"])
+        return merged
+
+
+def encode(document: Json) -> bytes:
+    return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()

@@ -1,0 +1,1 @@
+"""How this host reaches the masters."""

@@ -1,0 +1,161 @@
+"""Requests from the command line to a running cluster. A master sends them as its administrator, a node as the node
+itself."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, TypeVar
+
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.client.wire import Blocking, finish
+from knarr.cluster.api.masters import known
+from knarr.cluster.config import Config
+from knarr.cluster.pki.repair_hints import JOIN_AGAIN as JOIN_AGAIN
+from knarr.cluster.refusal import Refusal
+
+T = TypeVar("T")
+SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
+LAST_SERVER_SECONDS_MAX = 60.0
+NO_NODE = "its Node does not exist"
+PRESSURES = ("DiskPressure", "MemoryPressure", "PIDPressure")
+REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
+
+
+def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
+    """Send a request to one server. Raises ApiError, ConfigError."""
+
+    async def run() -> T:
+        async with HttpClient(connection, wire=Blocking()) as http:
+            http.timeout_seconds = seconds
+            return await request(http)
+
+    return finish(run())
+
+
+def no_response(url: str, cause: Exception) -> str:
+    return f"{url} does not respond: {str(cause).removeprefix(f'{url}: ')}"
+
+
+def with_master(
+    config: Config,
+    request: Callable[[HttpClient], Awaitable[T]],
+    *,
+    others: bool = False,
+    seconds: float = 0,
+    at: str = "",
+) -> T:
+    """Send a request to this host's server or, on a node, to the first master that accepts it. others: not to this
+    host's own server. at: only to this ADDRESS:PORT. Raises ApiError for an error response, and Refusal if there is no
+    response."""
+    urls = [f"https://{each}" for each in known(config)]
+    if at:
+        urls = [f"https://{at}"]
+    elif config.master:
+        urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
+    return _with_first(config, urls, request, seconds)
+
+
+def _with_first(config: Config, urls: list[str], request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
+    pki, user = config.paths.pki, "admin" if config.master else "agent"
+    why = "" if urls else "this host knows no other master"
+    for url in urls:
+        timeout = seconds or (LAST_SERVER_SECONDS_MAX if url == urls[-1] else SECONDS_MAX)
+        try:
+            ca, certificate, key = ((pki / name).read_bytes() for name in ("ca.crt", f"{user}.crt", f"{user}.key"))
+            return send(Connection((url,), ca, certificate, key), request, timeout)
+        except (OSError, ValueError, ConfigError, ConnectionFailed) as cause:
+            why = why or no_response(url, cause)
+    raise Refusal(why, "see `knarr status`")
+
+
+def call(
+    config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0
+) -> dict[str, Any]:
+    """`with_master` for one request with JSON in both directions. An empty response gives an empty object."""
+    data = None if body is None else json.dumps(body).encode()
+    response = with_master(config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds)
+    result: dict[str, Any] = json.loads(response or b"{}")
+    return result
+
+
+def call_at(config: Config, address: str, method: str, path: str, body: Any = None) -> dict[str, Any]:
+    """Like `call`, but to the master at ADDRESS:PORT."""
+    data = None if body is None else json.dumps(body).encode()
+    response = with_master(config, lambda http: http.request(method, path, body=data), seconds=SECONDS_MAX, at=address)
+    result: dict[str, Any] = json.loads(response or b"{}")
+    return result
+
+
+@contextmanager
+def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
+    """Turns an error response into a Refusal."""
+    try:
+        yield
+    except Unauthorized:
+        raise Refusal(f"{what}: {REJECTED}", f"{JOIN_AGAIN}. For a master, add --master to both") from None
+    except ApiError as error:
+        raise Refusal(f"{what}: {error.message}", hint) from None
+
+
+def probe(config: Config, path: str) -> tuple[bytes | None, str]:
+    """The body of a GET response, or None and why it failed, on one line."""
+    return _probed(path, lambda: with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX))
+
+
+def probe_master(config: Config, address: str, path: str) -> tuple[bytes | None, str]:
+    """`probe` for the master at ADDRESS:PORT."""
+    urls = [f"https://{address}"]
+    return _probed(path, lambda: _with_first(config, urls, lambda http: http.request("GET", path), SECONDS_MAX))
+
+
+def _probed(path: str, request: Callable[[], bytes]) -> tuple[bytes | None, str]:
+    try:
+        return request(), ""
+    except Refusal as refusal:
+        return None, refusal.message
+    except Unauthorized:
+        return None, REJECTED
+    except ApiError as error:
+        text = error.body.decode(errors="replace") or error.message
+        lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too
+        return None, f"{path} returns {error.code}: {'; '.join(lines)}"
+
+
+def get(config: Config, path: str) -> bytes | None:
+    return probe(config, path)[0]
+
+
+def why_unavailable(config: Config, path: str) -> str:
+    return probe(config, path)[1]
+
+
+def node_conditions(config: Config) -> dict[str, dict[str, str]]:
+    """The conditions of this host's Node, by type. If it cannot be read, Ready is Unknown and says why."""
+    path = f"/api/v1/nodes/{config.node_name}"
+    body, failure = probe(config, path)
+    if failure.startswith(f"{path} returns 404"):
+        return {"Ready": {"status": "Unknown", "message": NO_NODE}}
+    if body is None:
+        return {"Ready": {"status": "Unknown", "message": failure}}
+    return {each.get("type"): each for each in json.loads(body).get("status", {}).get("conditions") or []}
+
+
+def why_not_ready(conditions: dict[str, dict[str, str]]) -> str:
+    """Why a Node with these conditions is not Ready; "" if it is."""
+    ready = conditions.get("Ready", {})
+    return "" if ready.get("status") == "True" else ready.get("message") or "its agent has given no reason"
+
+
+def pressures(conditions: dict[str, dict[str, str]]) -> list[str]:
+    """The conditions that keep new pods off a node, and evict running ones."""
+    return [name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"]
+
+
+def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:
+    """The agent's background tasks that are failing, each with its error; "" if there are none."""
+    failing = conditions.get("TasksFailing", {})
+    return failing.get("message") or "unknown" if failing.get("status") == "True" else ""

@@ -1,0 +1,129 @@
+"""What a host knows about its group of masters, kept outside of the store (docs/decisions/0028-group-record.md).
+
+Every recovery and restore starts a new group under the same CA. The record names the latest one that this host has
+belonged to, and on a master how far its store had come. The store's directory has a label with its own group, so that
+either of the two can be lost or rolled back.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.config import Config
+from knarr.kits.system.paths import write_atomic
+
+LABEL = "group.json"  # in the store's directory
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    """A group of masters. recoveries: how many recoveries and restores led to it. founded: Unix time, but greater than
+    that of every group that it succeeds; 0 for a cluster's first group.
+
+    Groups are ordered by `founded`. The count would not do, because an old snapshot does not know the later ones.
+    """
+
+    id: str
+    recoveries: int = 0
+    founded: int = 0
+
+    def succeeds(self, other: Group) -> bool:
+        return self.id != other.id and self.founded > other.founded
+
+    def admits(self, other: Group | None) -> bool:
+        """Whether a host of this group may use a master of `other`. None: its release does not name groups."""
+        return self.founded == 0 if other is None else other.id == self.id or other.succeeds(self)
+
+    def __str__(self) -> str:
+        return f"group {self.id} (recoveries: {self.recoveries})"
+
+
+def successor(new_id: str, *earlier: Group | None) -> Group:
+    """A new group that follows these."""
+    known = [each for each in earlier if each is not None]
+    recoveries = max((each.recoveries for each in known), default=0) + 1
+    return Group(new_id, recoveries, max([int(time.time()), *(each.founded + 1 for each in known)]))
+
+
+def group_in(value: Any) -> Group | None:
+    """The group in a JSON value; None if it is not one."""
+    match value:
+        case {"id": str(name), "recoveries": int(recoveries), "founded": int(founded)} if min(recoveries, founded) >= 0:
+            return Group(name, recoveries, founded)
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A node has only the group. Addresses are those of the API, as ADDRESS:PORT.
+
+    member: this master's id; 0 until its store exists. applied: an entry that its store has. address: where it last
+    served. masters: the group's members by name. former: masters of the groups that this host has succeeded, which
+    must stop if they return. removed, superseded_by: why this master must not serve again.
+    """
+
+    group: Group
+    member: int = 0
+    applied: int = 0
+    address: str = ""
+    masters: dict[str, str] = field(default_factory=dict)
+    former: tuple[str, ...] = ()
+    removed: bool = False
+    superseded_by: Group | None = None
+
+    @property
+    def latest(self) -> Group:
+        return self.superseded_by or self.group
+
+    def others(self, name: str) -> dict[str, str]:
+        """The members besides the one with this name."""
+        return {other: address for other, address in self.masters.items() if other != name}
+
+
+def read(config: Config) -> Record | None:
+    """None if there is none or it is damaged; then it is made again from the store, or from a master's response."""
+    record = _record_in(_json(config.paths.group))
+    label = group_in(_json(config.paths.store / LABEL)) if config.master else None
+    if label is not None and (record is None or label.succeeds(record.group)):
+        superseded_by = record.superseded_by if record and record.latest.succeeds(label) else None
+        return Record(label, superseded_by=superseded_by)
+    return record
+
+
+def write(config: Config, record: Record) -> None:
+    """Raises OSError, also if the data directory is gone."""
+    write_atomic(config.paths.group, json.dumps(dataclasses.asdict(record), indent=1).encode(), 0o600)
+
+
+def write_label(store: Path, group: Group) -> None:
+    """Raises OSError."""
+    if group_in(_json(store / LABEL)) != group:
+        write_atomic(store / LABEL, json.dumps(dataclasses.asdict(group)).encode(), 0o600)
+
+
+def _json(path: Path) -> Any:
+    try:
+        return json.loads(path.read_bytes())
+    except (FileNotFoundError, NotADirectoryError, ValueError):
+        return None
+
+
+def _record_in(value: Any) -> Record | None:
+    match value:
+        case {
+            "group": named,
+            "member": int(member),
+            "applied": int(applied),
+            "address": str(address),
+            "masters": dict(masters),
+            "former": list(former),
+            "removed": bool(removed),
+            "superseded_by": later,
+        } if (group := group_in(named)) and min(member, applied) >= 0:
+            return Record(group, member, applied, address, masters, tuple(former), removed, group_in(later))
+    return None

@@ -1,0 +1,126 @@
+"""The masters that a host knows, and the forwarder that connects to them.
+
+The list is in a file of the data directory, so that after a reboot the host can find the cluster even if the master
+that it joined through is gone. The agent's process keeps the list in sync with Service default/kubernetes, and runs
+the forwarder.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import logging
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from knarr.cluster.api import group_record
+from knarr.cluster.config import Config, bracketed, write_private
+
+if TYPE_CHECKING:
+    from knarr import _core
+
+GROUP_POLL_SECONDS = 1.0
+MEMBERS_ANNOTATION = "knarr.dev/masters"  # of the EndpointSlice: all members, also those that are down
+KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
+log = logging.getLogger(__name__)
+
+
+def own_address(config: Config) -> str:
+    """ADDRESS:PORT of this master's API."""
+    return f"{bracketed(config.node_ip)}:{config.port}"
+
+
+def api_address(member: str) -> str:
+    """The API address of a member: its port is one below that for replication."""
+    host, _, port = member.rpartition(":")
+    return f"{host}:{int(port) - 1}"
+
+
+def member_address(api: str) -> str:
+    """The reverse of `api_address`."""
+    host, _, port = api.rpartition(":")
+    return f"{host}:{int(port) + 1}"
+
+
+def known(config: Config) -> list[str]:
+    """ADDRESS:PORT of each known master."""
+    try:
+        listed = json.loads(config.paths.masters.read_bytes())
+    except (OSError, ValueError):
+        listed = []
+    found = [each for each in listed if isinstance(each, str)] if isinstance(listed, list) else []
+    return found or [own_address(config) if config.master else config.join]
+
+
+def remember(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
+    """Save masters, and return all known ones. Unless the list is complete, the recently known ones stay: one that does
+    not serve now may later be the only one left. Raises OSError."""
+    before = known(config)
+    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:KNOWN_MAX]
+    if found != before or not config.paths.masters.exists():
+        write_private(config.paths.masters, json.dumps(found).encode())
+    return found
+
+
+def forward(config: Config) -> _core.Forwarder:
+    """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
+    from knarr import _core
+
+    own = own_address(config) if config.master else ""
+    authority = config.paths.pki / "ca.crt"
+    made = _core.Forwarder(authority.read_bytes(), own, authority)
+    made.set_masters(known(config))
+    if (record := group_record.read(config)) is not None:
+        made.set_group(*dataclasses.astuple(record.latest))
+    made.serve(config.forwarder_host, config.forwarder_port)
+    return made
+
+
+async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
+    """Record the group that the forwarder uses. Returns when that has become another one."""
+    import asyncio  # the server imports this module, and needs no event loop
+
+    first = None
+    while True:
+        if (fields := forwarder.group()) is not None:
+            group = group_record.Group(*fields)
+            if group != first and not config.master:  # a master's server keeps its record
+                record = group_record.read(config)
+                if record is None or group.founded > record.group.founded:
+                    group_record.write(config, group_record.Record(group))
+            if first is not None and group.id != first.id:
+                return
+            first = group
+        await asyncio.sleep(GROUP_POLL_SECONDS)
+
+
+async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+    """Call `heard` with all known masters and with those that serve now, at every change, until cancelled."""
+    from knarr.client import HttpClient, Informer, Resource, load_kubeconfig
+    from knarr.client.informer import ObjectSink
+
+    slices = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+
+    def changed(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
+        masters = addresses(item)
+        if event == "DELETED" or not masters:
+            return  # ignore an empty list: a cluster without masters could not have sent it
+        try:
+            members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
+            heard(remember(config, [*masters, *members], is_complete=bool(members)), masters)
+        except OSError as error:
+            log.warning("the list of masters could not be saved: error=%s", error)
+            heard(masters, masters)
+
+    async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
+        sink = ObjectSink(changed)
+        await Informer(
+            client, slices, sink, namespace="default", label_selector="kubernetes.io/service-name=kubernetes"
+        ).run()
+
+
+def addresses(item: dict[str, Any]) -> list[str]:
+    """ADDRESS:PORT of the ready endpoints in an EndpointSlice."""
+    port = next((each["port"] for each in item.get("ports") or []), None)
+    ready = [each for each in item.get("endpoints") or [] if (each.get("conditions") or {}).get("ready") is not False]
+    return [f"{bracketed(address)}:{port}" for each in ready for address in each["addresses"] if port]

@@ -1,0 +1,69 @@
+"""Asks other masters directly whether they serve, and in which group. This needs no leader and no credentials."""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from knarr.cluster.api import group_record, masters
+from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.config import Config, bracketed
+
+SECONDS_MAX = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class Peer:
+    """A master that responds. group, member: None and 0 if its release does not tell them."""
+
+    address: str
+    ready: bool
+    group: Group | None
+    member: int
+
+
+def ask(config: Config, addresses: Iterable[str], authority: bytes | None = None) -> list[Peer]:
+    """Those that respond with a certificate of this host's CA, or of `authority`. None do if the CA cannot be read."""
+    from knarr import _core
+
+    targets = {each: target for each in addresses if (target := _resolved(each))}
+    if not targets:
+        return []
+    try:
+        ca = authority or (config.paths.pki / "ca.crt").read_bytes()
+        answers = _core.ask_masters(ca, list(targets.values()), SECONDS_MAX) if ca else [None] * len(targets)
+    except (FileNotFoundError, ValueError):
+        return []
+    return [
+        Peer(address, answer[0], Group(*answer[1][0]) if answer[1] else None, answer[1][1] if answer[1] else 0)
+        for address, answer in zip(targets, answers, strict=True)
+        if answer is not None
+    ]
+
+
+def fellow_masters(config: Config) -> list[str]:
+    """The addresses of the other masters of this master's group, as far as it knows them."""
+    record = group_record.read(config)
+    if record is not None and record.masters:
+        return list(record.others(config.node_name).values())
+    return [each for each in masters.known(config) if each != masters.own_address(config)]
+
+
+def latest_after(record: Record, found: Iterable[Peer]) -> Peer | None:
+    """The master whose group is the latest, if that succeeds the recorded one."""
+    later = [each for each in found if each.group is not None and each.group.succeeds(record.group)]
+    return max(later, key=lambda each: each.group.founded if each.group else 0, default=None)
+
+
+def _resolved(address: str) -> str:
+    """IP:PORT; "" for a name that cannot be resolved."""
+    host, _, port = address.rpartition(":")
+    try:
+        return f"{bracketed(str(ipaddress.ip_address(host.strip('[]'))))}:{port}"
+    except ValueError:
+        try:
+            return f"{socket.gethostbyname(host)}:{port}" if host else ""
+        except OSError:
+            return ""

@@ -1,0 +1,74 @@
+"""Lets the commands of `knarr snapshot` take a path or an s3:// URL. s3: the flags `--snapshot-s3-...` by field."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.backup import snapshots
+from knarr.cluster.backup.backup_s3 import Bucket
+from knarr.cluster.backup.backup_state import Backup
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.settings import backup_settings
+from knarr.cluster.settings.backup_s3_settings import Url, is_url, parse
+
+
+def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]:
+    """Like `snapshots.save`. Raises Refusal, OSError."""
+    if not is_url(location):
+        return snapshots.save(config, Path(location))
+    url = _object_url(location)
+    bucket, file = Bucket(url.bucket, s3), config.paths.snapshot_scratch / "upload"
+    with snapshots.working(config):
+        backup_settings.require_key_apart(config, uploading=True)
+        if any(each.path == str(url) for each in bucket.objects(url.parent)):
+            raise Refusal(f"{url} exists", "name a new object")
+        with snapshots.verified_draft(config, file) as about:
+            bucket.upload(snapshots.draft_of(file), url)
+    return about
+
+
+@contextmanager
+def local_file(location: str, s3: Mapping[str, Any]) -> Iterator[Path]:
+    """The file itself, or a private download, whose errors then name the URL. Raises Refusal, OSError."""
+    if not is_url(location):
+        yield Path(location)
+        return
+    url = _object_url(location)
+    bucket = Bucket(url.bucket, s3)
+    with tempfile.TemporaryDirectory(prefix="knarr-download-") as scratch:
+        file = Path(scratch, "snapshot")
+        try:
+            bucket.download(url, file)
+        except OSError as cause:
+            refusal = refused_by_machine(cause, scratch)
+            raise Refusal(refusal.message, f"{refusal.hint}, or set TMPDIR to another directory") from None
+        try:
+            yield file
+        except Refusal as error:
+            raise Refusal(*(text.replace(str(file), str(url)) for text in (error.message, error.hint))) from None
+
+
+def listing(location: str, s3: Mapping[str, Any]) -> list[Backup]:
+    """The files in a directory or below a prefix, oldest first, without drafts. Raises Refusal, OSError."""
+    if is_url(location):
+        prefix = parse(location)
+        found = Bucket(prefix.bucket, s3).objects(prefix)
+    else:
+        with os.scandir(location) as entries:
+            files = [each for each in entries if each.is_file() and not each.name.startswith(".")]
+        found = [Backup(each.path, each.stat().st_size, each.stat().st_mtime) for each in files]
+    return sorted(found, key=lambda each: (each.taken, each.path))
+
+
+def _object_url(location: str) -> Url:
+    url = parse(location)
+    if not url.key or location.endswith("/"):
+        hint = f"add the snapshot's name; `knarr snapshot list {url}` shows what is there"
+        raise Refusal(f"{location} does not name an object", hint)
+    return url

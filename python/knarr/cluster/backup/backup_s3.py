@@ -1,0 +1,148 @@
+"""Stores and fetches snapshots in a bucket of S3, with the optional package obstore."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.cluster.backup.backup_state import Backup
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import backup_s3_settings
+from knarr.cluster.settings.backup_s3_settings import Url
+
+if TYPE_CHECKING:
+    from obstore.store import ClientConfig, S3Config
+
+CONNECT_SECONDS_MAX: Final = 10
+SILENCE_SECONDS_MAX: Final = 120  # it includes the upload of one part
+TRANSFER_SECONDS_MAX: Final = 3 * 3600
+RETRIES_MAX: Final = 3  # S3 expects clients to repeat a request after a 500 or 503
+PART_BYTES: Final = 5 << 20  # the least that S3 accepts
+PARALLEL_PARTS: Final = 2
+KEYS_HINT: Final = "check the keys of --snapshot-s3-credentials or AWS_ACCESS_KEY_ID, and their permissions"
+SERVER_HINT: Final = "check that server, --snapshot-s3-endpoint and --snapshot-s3-region"
+HINTS: Final = {  # by a part of the reason, first match
+    "NoSuchBucket": "create the bucket, or correct its name",
+    "NoSuchKey": "`knarr snapshot list s3://BUCKET/PREFIX` shows what is there",
+    "RequestTimeTooSkewed": "set this host's clock",
+    "certificate": "check the server's certificate, and name its CA with --snapshot-s3-ca",
+    "401 ": KEYS_HINT,
+    "403 ": KEYS_HINT,
+}
+
+
+class Bucket:
+    """All methods raise Refusal for errors of the server or the network, and OSError for those of local files."""
+
+    def __init__(self, name: str, values: Mapping[str, Any], seconds_max: float | None = None) -> None:
+        """values: the flags `--snapshot-s3-...` by field. seconds_max: for each request, which is then tried once."""
+        backup_s3_settings.require_library()
+        from obstore.store import S3Store
+
+        self._access = access = backup_s3_settings.access(values)
+        # With keys, the library asks no metadata service. Some servers lack the request that deletes in bulk.
+        config: S3Config = {
+            "region": access.region,
+            "access_key_id": access.key_id,
+            "secret_access_key": access.secret,
+            "disable_bulk_delete": True,
+        }
+        client: ClientConfig = {
+            "allow_http": access.endpoint.startswith("http://"),
+            "connect_timeout": timedelta(seconds=CONNECT_SECONDS_MAX),
+            "read_timeout": timedelta(seconds=SILENCE_SECONDS_MAX),
+            "timeout": timedelta(seconds=seconds_max or TRANSFER_SECONDS_MAX),
+        }
+        if access.endpoint:
+            config["endpoint"] = access.endpoint
+        if access.token:
+            config["session_token"] = access.token
+        if access.ca:
+            client["root_certificate"] = access.ca
+        with self._failing_as("cannot use", Url(name, "")), _without_aws_variables():
+            retries = 0 if seconds_max else RETRIES_MAX
+            self._store = S3Store(name, config=config, client_options=client, retry_config={"max_retries": retries})
+
+    def objects(self, prefix: Url) -> list[Backup]:
+        """Those directly below the prefix."""
+        with self._failing_as("cannot list", prefix):
+            found = self._store.list_with_delimiter(prefix.key or None)["objects"]
+        return [
+            Backup(str(Url(prefix.bucket, each["path"])), each["size"], each["last_modified"].timestamp())
+            for each in found
+        ]
+
+    def upload(self, file: Path, url: Url) -> None:
+        """Read the object back afterwards, and remove it unless it equals the file."""
+        with file.open("rb") as content:
+            expected = hashlib.file_digest(content, "sha256").digest()
+        with self._failing_as("cannot write", url):
+            self._store.put(url.key, file, chunk_size=PART_BYTES, max_concurrency=PARALLEL_PARTS)
+        try:
+            stored = hashlib.sha256()
+            for piece in self._pieces(url):
+                stored.update(piece)
+            if stored.digest() != expected:
+                raise Refusal(f"{url} differs from what was uploaded", "check the S3 server and its disks")
+        except Refusal:
+            with suppress(Refusal):  # the first error says more
+                self.delete(url)
+            raise
+
+    def download(self, url: Url, file: Path) -> None:
+        """file: a new one, which gets mode 0600."""
+        with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+            out.writelines(self._pieces(url))
+
+    def delete(self, url: Url) -> None:
+        with self._failing_as("cannot delete", url):
+            self._store.delete(url.key)
+
+    def _pieces(self, url: Url) -> Iterator[bytes]:
+        with self._failing_as("cannot read", url):
+            yield from map(bytes, self._store.get(url.key).stream(min_chunk_size=1 << 20))
+
+    @contextmanager
+    def _failing_as(self, action: str, url: Url) -> Iterator[None]:
+        from obstore.exceptions import BaseError
+
+        try:
+            yield
+        except (BaseError, OSError, ValueError) as cause:  # the library raises built-in errors too
+            access, text = self._access, str(cause)
+            for secret in filter(None, (access.secret, access.token)):
+                text = text.replace(secret, "***")
+            why = reason(text)
+            hint = next((hint for part, hint in HINTS.items() if part in why), SERVER_HINT)
+            raise Refusal(f"{action} {url} at {access.endpoint or 'AWS'}: {why}", hint) from None
+
+
+def reason(text: str) -> str:
+    """One line from an error of the library. Of a response it takes only the status and the error code, because servers
+    repeat the request's headers there."""
+    summary, _, details = text.partition("\n\nDebug source:")
+    if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", summary):
+        code = re.search(r"<Code>(\w+)</Code>", summary)
+        return status[1].strip() + (f" ({code[1]})" if code else "")
+    if certificate := re.search(r"InvalidCertificate\(\s*(\w+)", details):
+        return f"its certificate is not trusted ({certificate[1]})"
+    if "TimedOut" in details or "Timeout" in details:
+        return "the server does not respond"
+    messages = re.findall(r'(?:message|error): "([^"\n]+)"', details)
+    return messages[-1] if messages else summary.partition("\n")[0][:300]
+
+
+@contextmanager
+def _without_aws_variables() -> Iterator[None]:
+    """The library reads dozens of them, and some would override the endpoint or the keys."""
+    hidden = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("AWS_")}
+    try:
+        yield
+    finally:
+        os.environ.update(hidden)

@@ -1,0 +1,86 @@
+"""What a master remembers of its backups, in `backups.json`, and when the next one is due."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.settings import backup_settings
+
+FIRST_SECONDS: Final = 600
+"""No backup is made this soon after a start, when the cluster is busy."""
+RETRY_SECONDS: Final = 300
+OVERDUE_SECONDS: Final = 3600
+
+
+class Backup(NamedTuple):
+    """path: of a file, or an s3:// URL. taken: seconds since the epoch."""
+
+    path: str
+    size: int
+    taken: float
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """backups: the good ones, oldest first. Retention deletes no other files. pending: the one that is being written;
+    the size of a file is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did.
+    """
+
+    backups: tuple[Backup, ...] = ()
+    pending: Backup | None = None
+    error: str = ""
+    hint: str = ""
+    failed: float = 0
+
+    @property
+    def succeeded(self) -> float | None:
+        return self.backups[-1].taken if self.backups else None
+
+
+def read(config: Config) -> State:
+    """A lost or damaged file only means that the existing backups are never deleted."""
+    try:
+        saved = json.loads(config.paths.backup_state.read_bytes())
+        backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])
+        pending = Backup(*saved["pending"]) if saved["pending"] else None
+        return State(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))
+    except (OSError, ValueError, KeyError, TypeError):
+        return State()
+
+
+def write(config: Config, state: State) -> None:
+    """Raises OSError."""
+    write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
+
+
+def newest(config: Config) -> str | None:
+    """The path or URL of this master's last backup, for hints. It looks only at the data directory, because any other
+    place may not respond."""
+    for each in reversed(read(config).backups):
+        if not Path(each.path).is_relative_to(config.data_dir) or os.path.exists(each.path):
+            return each.path
+    return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:200]}-[0-9]*Z*.tar*")), default=None)
+
+
+def scheduled(config: Config, state: State, started: float, now: float) -> float:
+    """When the next good backup should be made. One that was missed is made up. started: of the server."""
+    schedule = backup_settings.schedule(config)
+
+    def after(instant: float) -> float:
+        return schedule.after(int(instant)) or float(1 << 40)
+
+    earliest = started + min(FIRST_SECONDS, after(after(started)) - after(started))
+    if state.succeeded is None or state.succeeded > now:  # the clock was set back
+        return earliest
+    retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
+    return max(earliest, min(after(state.succeeded), retry))
+
+
+def is_overdue(config: Config, state: State, started: float, now: float) -> bool:
+    return now > scheduled(config, state, started, now) + OVERDUE_SECONDS

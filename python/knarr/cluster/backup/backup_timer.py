@@ -1,0 +1,113 @@
+"""Starts `knarr snapshot save` whenever a backup is due. It runs as a thread of the server.
+
+The work is done by another process, so that the server needs neither its libraries nor memory for a second store.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from knarr.cluster.backup import backup_state
+from knarr.cluster.backup.backup_state import State
+from knarr.cluster.config import Config
+from knarr.cluster.settings import backup_settings
+from knarr.cluster.supervision import notify
+from knarr.cluster.supervision.supervisor import command
+from knarr.kits import prometheus
+
+POLL_SECONDS: Final = 30  # the clock may be set, and users make backups too
+BACKUP_SECONDS_MAX: Final = 3 * 3600
+INTERRUPT_SECONDS_MAX: Final = 2
+OOM_SCORE: Final = 1000  # if the second store does not fit into memory, the kernel kills the backup, not the server
+log = logging.getLogger(__name__)
+
+
+class BackupTimer:
+    """publish: gets the metrics, in Prometheus' text format."""
+
+    def __init__(self, config: Config, publish: Callable[[str], None]) -> None:
+        self.config, self.publish = config, publish
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self._run, name="backups", daemon=True)
+
+    def start(self) -> None:
+        if backup_settings.is_scheduled(self.config):
+            self.thread.start()
+
+    def stop(self) -> None:
+        self.stopping.set()
+        if self.thread.is_alive():
+            self.thread.join(2 * INTERRUPT_SECONDS_MAX)
+
+    def _run(self) -> None:
+        began, retry, failing = time.monotonic(), 0.0, False
+        while not self.stopping.is_set():
+            state, now = backup_state.read(self.config), time.time()
+            started = now - (time.monotonic() - began)
+            due = backup_state.scheduled(self.config, state, started, now)
+            failing = failing and now >= due
+            overdue = backup_state.is_overdue(self.config, state, started, now)
+            self.publish(metrics(state, failing or bool(state.error), overdue))
+            wait = max(due - now, retry - time.monotonic())
+            if wait > 0:
+                self.stopping.wait(min(wait, POLL_SECONDS))
+            elif failing := not self._back_up():
+                following = backup_settings.schedule(self.config).after(int(time.time())) or float("inf")
+                retry = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
+
+    def _back_up(self) -> bool:
+        began = time.time()
+        try:
+            code, output = self._save()
+        except OSError as cause:
+            code, output = 1, str(cause)
+        if code == 0:
+            log.info("backup made", extra={"result": output})
+        elif not self.stopping.is_set():
+            why = f"the backup's process was killed by signal {-code}" if code < 0 else output
+            log.error("the backup failed", extra={"error": why})
+            state = backup_state.read(self.config)
+            if state.failed < began:  # the process could not record it
+                error, hint = why.rpartition("\n")[2], f"see {self.config.paths.log('server')}"
+                with suppress(OSError):
+                    backup_state.write(self.config, replace(state, error=error, hint=hint, failed=time.time()))
+        return code == 0
+
+    def _save(self) -> tuple[int, str]:
+        """The exit code and the output. Raises OSError."""
+        arguments = [*command(), "snapshot", "save", "--data-dir", self.config.data_dir]
+        environment = {name: value for name, value in os.environ.items() if name != notify.VARIABLE}
+        end = time.monotonic() + BACKUP_SECONDS_MAX
+        with subprocess.Popen(
+            arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+        ) as child:
+            with suppress(OSError):  # it may have ended
+                Path(f"/proc/{child.pid}/oom_score_adj").write_text(str(OOM_SCORE))
+            while not self.stopping.is_set() and time.monotonic() < end:
+                with suppress(subprocess.TimeoutExpired):
+                    output = child.communicate(timeout=0.2)[0]
+                    return child.returncode, output.decode(errors="replace").strip()
+            child.send_signal(signal.SIGINT)  # it removes its draft
+            with suppress(subprocess.TimeoutExpired):
+                child.wait(INTERRUPT_SECONDS_MAX)
+            child.kill()
+        return 1, f"the backup did not finish in {BACKUP_SECONDS_MAX // 3600} hours"
+
+
+def metrics(state: State, failing: bool, overdue: bool) -> str:
+    gauges = (
+        ("last_success_timestamp_seconds", "When the last good backup was made; 0 if none.", int(state.succeeded or 0)),
+        ("failing", "Whether the last backup failed.", int(failing)),
+        ("overdue", "Whether a scheduled backup is more than an hour late.", int(overdue)),
+    )
+    return prometheus.text(prometheus.gauge(f"knarr_backup_{name}", text, value) for name, text, value in gauges)

@@ -1,0 +1,130 @@
+"""Makes one backup in the directory or bucket of backups, and deletes old ones.
+
+Each step is recorded before it is taken, so the next backup finishes or removes what a killed one has left:
+
+    note the name -> write and verify a draft -> note its size -> rename it -> note it as good -> delete old ones
+
+For S3, the draft is in the data directory, and the next backup removes an object that was not noted as good:
+
+    write and verify a draft -> note name and size -> upload it -> read it back -> note it as good -> delete old ones
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.backup import backup_state, snapshots
+from knarr.cluster.backup.backup_s3 import Bucket
+from knarr.cluster.backup.backup_state import Backup, State
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.settings import backup_s3_settings, backup_settings
+from knarr.cluster.settings.backup_s3_settings import Url
+from knarr.kits.system.paths import make_directory
+
+
+def make(config: Config) -> Backup:
+    """Raises Refusal, which `knarr status` then shows too, and OSError."""
+    with snapshots.working(config):
+        try:
+            prefix = backup_settings.bucket_prefix(config)
+            return _upload(config, prefix) if prefix else _make(config)
+        except (Refusal, OSError) as cause:
+            refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
+            with suppress(OSError):  # `knarr status` notices a full disk by itself
+                failed = replace(backup_state.read(config), error=refusal.message, hint=refusal.hint)
+                backup_state.write(config, replace(failed, failed=time.time()))
+            raise refusal from None
+
+
+def _make(config: Config) -> Backup:
+    backup_settings.require_key_apart(config)
+    directory = backup_settings.directory(config)
+    make_directory(directory, 0o700)
+    state = _resumed(backup_state.read(config))
+    backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
+    now = time.time()
+    file = Path(_free_name(config, state, now, str(directory), os.path.lexists))
+    backup_state.write(config, replace(state, pending=Backup(str(file), 0, now)))
+    with snapshots.verified_draft(config, file) as about:
+        _require_leader(about)
+        made = Backup(str(file), snapshots.draft_of(file).stat().st_size, now)
+        backup_state.write(config, replace(state, pending=made))
+        snapshots.publish(file)
+    # Backups in an earlier directory are left alone.
+    backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), made)
+    _retain(config, backups, os.unlink)
+    return made
+
+
+def _upload(config: Config, prefix: Url) -> Backup:
+    backup_settings.require_key_apart(config, uploading=True)
+    bucket = Bucket(prefix.bucket, backup_s3_settings.of(config))
+
+    def delete(path: str) -> None:
+        bucket.delete(backup_s3_settings.parse(path))
+
+    sizes = {each.path: each.size for each in bucket.objects(prefix)}
+    state, now = backup_state.read(config), time.time()
+    unverified, state = state.pending, _resumed(state)
+    path, file = (
+        _free_name(config, state, now, str(prefix), sizes.__contains__),
+        config.paths.snapshot_scratch / "upload",
+    )
+    with snapshots.verified_draft(config, file) as about:
+        _require_leader(about)
+        if unverified and sizes.get(unverified.path) == unverified.size:
+            delete(unverified.path)
+        made = Backup(path, snapshots.draft_of(file).stat().st_size, now)
+        backup_state.write(config, replace(state, pending=made))
+        bucket.upload(snapshots.draft_of(file), backup_s3_settings.parse(path))
+    _retain(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), made), delete)
+    return made
+
+
+def _require_leader(about: dict[str, Any]) -> None:
+    if about.get(snapshots.NO_LEADER):
+        hint = "start or reconnect the other masters (`knarr snapshot save FILE` saves what this one has)"
+        raise Refusal("this master has no leader, so its data may be out of date", hint)
+
+
+def _retain(config: Config, backups: tuple[Backup, ...], delete: Callable[[str], None]) -> None:
+    backup_state.write(config, State(backups))
+    for old in backups[: -config.snapshot_retention]:
+        delete(old.path)
+    backup_state.write(config, State(backups[-config.snapshot_retention :]))
+
+
+def _resumed(state: State) -> State:
+    if state.pending is None or backup_s3_settings.is_url(state.pending.path):
+        return replace(state, pending=None)
+    with suppress(OSError):  # its directory may be gone or broken
+        snapshots.draft_of(Path(state.pending.path)).unlink()
+    published = (state.pending,) if state.pending.size and is_intact(state.pending) else ()
+    return replace(state, backups=(*state.backups, *published), pending=None)
+
+
+def is_intact(backup: Backup) -> bool:
+    """Whether the file is still the one that was written, as far as its size shows."""
+    try:
+        return os.lstat(backup.path).st_size == backup.size
+    except FileNotFoundError:
+        return False
+
+
+def _free_name(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
+    """Never that of a recorded backup, even a deleted one: retention would take the new file for it."""
+    recorded = {each.path for each in state.backups}
+    stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"
+    suffix = ".tar.age" if config.snapshot_recipients else ".tar"
+    path, count = os.path.join(location, f"{stem}{suffix}"), 1
+    while exists(path) or path in recorded:
+        count += 1
+        path = os.path.join(location, f"{stem}_{count}{suffix}")
+    return path

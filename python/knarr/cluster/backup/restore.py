@@ -1,0 +1,157 @@
+"""`knarr snapshot restore`: makes this host the only master of the cluster in a snapshot.
+
+On a host that has a cluster, only the store and the keys are replaced, and the old ones are kept aside.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster import encryption
+from knarr.cluster.api import group_record, masters, peers
+from knarr.cluster.backup import snapshot_file
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
+from knarr.cluster.config import (
+    Config,
+    is_given,
+    load,
+    remembered,
+    resolved,
+    settle,
+    with_defaults,
+    write_private,
+)
+from knarr.cluster.hosts import replaced
+from knarr.cluster.hosts.recovery import begin_group
+from knarr.cluster.pki.key_file import check_directory
+from knarr.cluster.pki.prepare import make_data_dir, undo
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import security, startup, store_settings
+from knarr.cluster.settings.declarations import SECURITY
+from knarr.cluster.settings.validation import checked
+from knarr.cluster.status import master_status
+from knarr.cluster.supervision.supervisor import locked, role_of
+from knarr.kits.system.paths import make_directory
+
+# A restored store continues at a revision that the lost one cannot have reached.
+SKIPPED_REVISIONS = 10**9
+SKIPPED_REVISIONS_PER_SECOND = 100_000
+Say = Callable[[str], None]
+
+
+def restore(
+    data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
+) -> None:
+    """An interrupted call can be repeated. Raises Refusal, OSError."""
+    directory = resolved(data_dir)
+    before = load(directory) if remembered(directory) else None
+    if before is not None and not before.master:
+        raise Refusal("this host is a node, and a snapshot is restored on a master", "run it on a master")
+    if given.get("store"):
+        raise Refusal("a snapshot is restored into a data directory", "leave out --store, then use `knarr store copy`")
+    contents = snapshot_file.read(file, identities)
+    config, files = restored_settings(directory, contents, given)
+    if before is not None:
+        config = startup.with_current_address(config, say)
+    check_directory(config)
+    paths, there = config.paths, config.paths.data_dir.exists()
+    make_data_dir(paths)
+    fresh = not any(paths.data_dir.iterdir())
+    make_directory(paths.pki, 0o700)  # first, because it marks the directory as a cluster's
+    lock, scratch = locked(config), paths.run / "restored"
+    try:
+        if lock is None or role_of(config, "server") is not None:
+            raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
+        former = peers.fellow_masters(before) if before else []
+        found = refuse_beside_working_masters(config, before is not None, contents, former, say)
+        record, known = group_record.read(before or config), contents.about.get("masters", [])
+        if not any(each.ready for each in found):  # otherwise this is a copy
+            former = [*former, *known]
+        new_id = unpack(config, file, identities, contents, scratch)
+        earlier = (group_record.group_in(contents.about.get("group")), record.latest if record else None)
+        group = group_record.successor(new_id, *earlier, *(each.group for each in found))
+        if aside := replaced.set_aside(before or config):
+            say(f"the store and keys that were here are kept in {aside}")
+        for name, content in files.items():
+            write_private(paths.data_dir / name, content)
+        if ENCRYPTION_KEYS in contents.files:
+            encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
+        replaced.move_entries(scratch / "store", paths.store)
+        begin_group(config, group, [*former, *(record.former if record else ())])
+        security.with_files_read(config, say).save()
+    except BaseException:
+        if fresh:
+            undo(paths, there)
+        raise
+    finally:
+        if lock is not None:
+            shutil.rmtree(scratch, ignore_errors=True)
+            os.close(lock)
+    taken = contents.about["taken"]
+    if others := sorted(set(former) - {masters.own_address(config)}):
+        say(f"the old masters at {', '.join(others)} stop when they meet this one")
+    if known and masters.own_address(config) not in (*known, record.address if record else ""):
+        say(f"warning: existing nodes look for a master at {', '.join(known)}; see docs/recovery.md")
+    say(f"changes to API objects after {taken} are lost; volumes stay as they are")
+    say(f"the cluster of {taken} is in {directory}: start it with `knarr up`")
+
+
+def refuse_beside_working_masters(
+    config: Config, in_place: bool, contents: Contents, fellows: list[str], say: Say
+) -> list[peers.Peer]:
+    """The masters that respond. Raises Refusal if some work and know this host, for they would stop when they meet it.
+    On another host, the result is a copy of the cluster that they never meet."""
+    own, saved = masters.own_address(config), contents.about.get("masters", [])
+    found = peers.ask(config, fellows)
+    found += peers.ask(config, [each for each in saved if each not in (own, *fellows)], contents.files["pki/ca.crt"])
+    if working := ", ".join(each.address for each in found if each.ready):
+        if in_place or own in saved:
+            hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
+            raise Refusal(f"the cluster still works, on the masters at {working}", hint)
+        say(f"warning: the saved cluster still works at {working}; this is a copy of it, which its hosts must not join")
+    if in_place or own in saved:
+        master_status.refuse_unverified(config, {*fellows, *saved} - {own}, found)
+    return found
+
+
+def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Contents, scratch: Path) -> str:
+    """Create the new store in `scratch`, before anything is replaced. Returns its group's id. Raises Refusal."""
+    shutil.rmtree(scratch, ignore_errors=True)
+    scratch.unlink(missing_ok=True)  # an earlier release left a file there
+    scratch.mkdir(mode=0o700)
+    if snapshot_file.read(file, identities, scratch / "data") != contents:
+        raise Refusal(f"{file} changed while it was being restored", "run the command again")
+    age_seconds = max(0, time.time() - datetime.datetime.fromisoformat(contents.about["taken"]).timestamp())
+    skipped = SKIPPED_REVISIONS + int(age_seconds) * SKIPPED_REVISIONS_PER_SECOND
+    return create_store(file, scratch / "store", scratch / "data", config.node_name, config.member_address, skipped)
+
+
+def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> str:
+    """Returns the new group's id. Raises Refusal."""
+    from knarr import _core
+
+    try:
+        return _core.Store.restore(store, data, name, address, skipped_revisions)
+    except OSError as cause:
+        hint = "check that the file is complete and that there is enough space"
+        raise Refusal(f"{file} cannot be restored: {cause}", hint) from None
+
+
+def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:
+    """The settings, and the files for the data directory. Those that are given come first, then the snapshot's, then
+    this host's. Raises Refusal."""
+    values = {**contents.about["settings"], **{name: value for name, value in given.items() if is_given(value)}}
+    own = {each.key: each.field for each in SECURITY if each.field in values}
+    saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))
+    saved = {key: value for key, value in saved.items() if key not in own}
+    bare = settle(directory, {name: value for name, value in values.items() if name not in own.values()})
+    inherited, files = security.inherited(with_defaults(bare, [each.field for each in SECURITY]), saved)
+    config = with_defaults(settle(directory, values | inherited), store_settings.EXTERNAL)
+    return checked(config), files | {name: contents.files[name] for name in KEYS}

@@ -1,0 +1,146 @@
+"""The file of a snapshot: a tar archive, optionally encrypted with age.
+
+Its members are `about.json`, the keys and settings that a new master needs, `store` (the data, in the store's own
+format), and `SHA256SUMS` of them all. Files of earlier releases have no checksums but those within `store`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import json
+import os
+import tarfile
+import zlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any, Final, cast
+
+from knarr.cluster.refusal import Refusal
+from knarr.kits.crypto import age, age_keys
+
+ABOUT: Final = "about.json"
+STORE: Final = "store"
+SUMS: Final = "SHA256SUMS"
+KEYS: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "pki/sa.pub")
+ENCRYPTION_KEYS: Final = "encryption-config.yaml"
+SECURITY_SETTINGS: Final = "security.json"
+MEMBER_BYTES_MAX: Final = 16 << 20  # of all but the store
+
+
+@dataclass(frozen=True, slots=True)
+class Contents:
+    """about: cluster, taken, by, settings, masters; and bytes, the size of the store. files: the other members."""
+
+    about: dict[str, Any]
+    files: dict[str, bytes]
+
+
+def write(
+    out: IO[bytes], about: Mapping[str, Any], files: Mapping[str, bytes], store: Path, recipients: Sequence[bytes]
+) -> None:
+    """Raises OSError."""
+    members = {ABOUT: json.dumps({**about, "checksums": True}, indent=1).encode(), **files}
+    digests = {name: hashlib.sha256(content).hexdigest() for name, content in members.items()}
+    encrypted = age.Writer(out, recipients) if recipients else None
+    with store.open("rb") as data, tarfile.open(fileobj=cast(IO[bytes], encrypted or out), mode="w|") as archive:
+
+        def add(name: str, content: IO[bytes], size: int) -> None:
+            head = tarfile.TarInfo(name)
+            head.size, head.mode = size, 0o600
+            archive.addfile(head, content)
+
+        digests[STORE] = hashlib.file_digest(data, "sha256").hexdigest()
+        members[SUMS] = _sums(digests)
+        for name, content in members.items():
+            add(name, io.BytesIO(content), len(content))
+        data.seek(0)
+        add(STORE, data, store.stat().st_size)
+    if encrypted is not None:
+        encrypted.finish()
+
+
+def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None) -> Contents:
+    """Read the whole file, and compare its checksums. store: where to write the store's data. Raises Refusal,
+    OSError."""
+    files: dict[str, bytes] = {}
+    digests: dict[str, str] = {}
+    size = 0
+    try:
+        with file.open("rb") as raw:
+            plain = _decrypted(file, raw, identities)
+            with tarfile.open(fileobj=plain, mode="r|*") as archive:
+                for member in archive:
+                    content = archive.extractfile(member) if member.isfile() else None
+                    if content is not None and member.name == STORE:
+                        digests[STORE], size = _copy(content, store), member.size
+                    elif content is not None and member.size <= MEMBER_BYTES_MAX:
+                        files[member.name] = content.read()
+                        digests[member.name] = hashlib.sha256(files[member.name]).hexdigest()
+            while plain.read(1 << 20):
+                pass
+    except age.Damaged as cause:
+        raise damaged(file, str(cause)) from None
+    except (tarfile.TarError, zlib.error, EOFError) as cause:
+        raise damaged(file, str(cause)) if digests else _foreign(file, "") from None
+    for name in (ABOUT, *KEYS, STORE):
+        if name not in digests:
+            raise damaged(file, f"it lacks {name}") if ABOUT in digests else _foreign(file, f": it lacks {name}")
+    sums = files.pop(SUMS, None)
+    if sums is not None and sums != _sums({name: each for name, each in digests.items() if name != SUMS}):
+        raise damaged(file, "its checksums do not match")
+    try:
+        about = dict(json.loads(files.pop(ABOUT)))
+    except (ValueError, TypeError):
+        raise damaged(file, f"{ABOUT} is invalid") from None
+    if about.pop("checksums", False) and sums is None:
+        raise damaged(file, f"it lacks {SUMS}")
+    return Contents(about | {"bytes": size}, files)
+
+
+def identities_in(file: Path | None) -> list[bytes]:
+    """The private keys in the file of --identity. Raises Refusal, OSError."""
+    if file is None:
+        return []
+    with file.open("rb") as opened:
+        content = opened.read(1 << 20)
+    encoding = "utf-16" if content.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
+    try:
+        return age_keys.parse_identities(content.decode(encoding, errors="replace"))
+    except ValueError as cause:
+        raise Refusal(f"{file}, {cause}", "name a file from `knarr snapshot keygen` or `age-keygen`") from None
+
+
+def damaged(file: Path, why: str) -> Refusal:
+    return Refusal(f"{file} is damaged: {why}", "use another copy of it, or an older snapshot")
+
+
+def _foreign(file: Path, why: str) -> Refusal:
+    return Refusal(f"{file} is not a snapshot{why}", "name a file from `knarr snapshot save`")
+
+
+def _decrypted(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) -> IO[bytes]:
+    if not raw.peek(len(age.MAGIC)).startswith(age.MAGIC):
+        return raw
+    if not identities:
+        raise Refusal(f"{file} is encrypted", "name the file with its private key: --identity FILE")
+    try:
+        return io.BufferedReader(age.Reader(raw, identities))
+    except age.NoMatchingKey:
+        raise Refusal(f"{file} was encrypted for another key", "name that key's file with --identity") from None
+
+
+def _copy(content: IO[bytes], to: Path | None) -> str:
+    """Returns the SHA-256."""
+    digest = hashlib.sha256()
+    with os.fdopen(os.open(to or os.devnull, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
+        while piece := content.read(1 << 20):
+            digest.update(piece)
+            out.write(piece)
+    return digest.hexdigest()
+
+
+def _sums(digests: Mapping[str, str]) -> bytes:
+    """In the format of sha256sum."""
+    return "".join(f"{digests[name]}  {name}\n" for name in sorted(digests)).encode(errors="replace")

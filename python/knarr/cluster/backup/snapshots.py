@@ -1,0 +1,195 @@
+"""`knarr snapshot`: saves the whole cluster to one file with mode 0600, from which new hosts can restore it.
+
+Besides the data, the file has the private keys of the CA, of ServiceAccount tokens and of encrypted Secrets, and the
+security settings. It gets its name only after it was read back and its data was loaded.
+"""
+
+from __future__ import annotations
+
+import datetime
+import json
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster import encryption
+from knarr.cluster.api import masters
+from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.backup import snapshot_file
+from knarr.cluster.backup.restore import create_store
+from knarr.cluster.backup.restore import restore as restore
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
+from knarr.cluster.config import Config
+from knarr.cluster.hosts.membership import group
+from knarr.cluster.pki.prepare import alone
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.settings import backup_settings, security
+from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.waiting import wait_until
+from knarr.kits.crypto import age, age_keys
+from knarr.kits.deadline import Deadline
+from knarr.kits.system.paths import make_directory, sync_directory
+
+NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
+SAVE_SECONDS_MAX = 600.0  # without the file growing
+
+
+def save(config: Config, file: Path) -> dict[str, Any]:
+    """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
+    Refusal, OSError."""
+    with working(config):
+        if os.path.lexists(file):
+            raise Refusal(f"{file} exists", "name a new file")
+        with verified_draft(config, file) as about:
+            publish(file)
+    return about
+
+
+@contextmanager
+def working(config: Config) -> Iterator[None]:
+    """Only one process saves at a time, so it can delete what a killed one has left. Raises Refusal, OSError."""
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+    scratch = config.paths.snapshot_scratch
+
+    def clean() -> None:
+        for path in [*scratch.iterdir(), *config.paths.run.glob("snapshot-*")]:
+            shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
+
+    make_directory(scratch, 0o700)
+    with alone(scratch):
+        clean()
+        try:
+            yield
+        finally:
+            clean()
+
+
+def draft_of(file: Path) -> Path:
+    return file.with_name(f".{file.name}.part")
+
+
+@contextmanager
+def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
+    """Write and verify the draft of `file`, within `working`. Yields the same as `status`; the caller may `publish` it.
+    Raises Refusal, OSError."""
+    draft = draft_of(file)
+    recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
+    # The master has none of the administrator's private keys. It verifies with one that it forgets afterwards.
+    identities = [age.new_identity()] if recipients else []
+    try:
+        draft.unlink(missing_ok=True)
+        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+            about, data = saved_store(config)
+            backup_settings.require_space(config, file.parent, data.stat().st_size)
+            snapshot_file.write(out, about, files_of(config), data, [*recipients, *map(age.recipient_of, identities)])
+            data.unlink()
+            out.flush()
+            os.fsync(out.fileno())
+            os.posix_fadvise(out.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the cache
+        yield loaded(draft, identities, config.paths.snapshot_scratch).about
+    except OSError as cause:
+        if cause.filename in (None, str(draft)):
+            cause.filename = file
+        raise refused_by_machine(cause) from None
+    finally:
+        with suppress(OSError):
+            draft.unlink()
+
+
+def publish(file: Path) -> None:
+    draft_of(file).rename(file)
+    sync_directory(file.parent)
+
+
+def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
+    """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
+    found = group(config)
+    # The server writes to the store's disk, before the size of the file is known.
+    backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
+    about = {
+        "cluster": found["cluster"],
+        "group": found.get("group"),
+        "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
+        "by": config.node_name,
+        "masters": masters.known(config),
+        "settings": config.shared(),
+    }
+    with failing_as("cannot save a snapshot"):
+        if found["standing"]["serves"] or found["standing"].get("leader") is not None:
+            call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
+        else:
+            about[NO_LEADER] = True
+        data = Path(call(config, "POST", "/knarr/v1/snapshots", {})["file"])
+    await_written(config, data)
+    return about, data
+
+
+def files_of(config: Config) -> dict[str, bytes]:
+    """Call it after the store was saved: keys of Secrets are only added. Raises Refusal, OSError."""
+    with alone(config.paths.data_dir):  # a rotation replaces them one by one
+        files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
+    files[SECURITY_SETTINGS] = json.dumps(security.shared(config)).encode()
+    if (keys := encryption.backup_keys(config)) is not None:
+        files[ENCRYPTION_KEYS] = keys
+    return files
+
+
+def await_written(config: Config, data: Path) -> None:
+    """Wait until the server has written its store to `data`. Raises Refusal."""
+    failed, hint = data.with_suffix(".failed"), f"see {config.paths.log('server')}"
+    server, deadline = role_of(config, "server"), Deadline(SAVE_SECONDS_MAX)
+
+    def pending() -> str:
+        if data.exists():
+            return ""
+        if failed.exists():
+            why = failed.read_text()
+            failed.unlink()
+            raise Refusal(f"the snapshot could not be written: {why}", "check the free space on the store's disk")
+        if server is not None and not server.alive():
+            raise Refusal("the server ended while it was writing the snapshot", hint)
+        size = 0
+        with suppress(FileNotFoundError):
+            size = data.with_suffix(".part").stat().st_size
+        deadline.progress(size)
+        return f"the server has written {size} bytes"
+
+    wait_until("the snapshot", pending, deadline, hint)
+
+
+def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+    """The description in a snapshot: cluster, taken, by, masters, settings, bytes. Raises Refusal, OSError."""
+    return snapshot_file.read(file, identities).about
+
+
+def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
+    """The same, after a trial restore into a temporary directory. Raises Refusal, OSError."""
+    with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
+        return loaded(file, identities, Path(scratch)).about
+
+
+def loaded(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
+    contents = snapshot_file.read(file, identities, scratch / "data")
+    create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
+    return contents
+
+
+def create_key(file: Path) -> str:
+    """Write a new private key, as `age-keygen` does. Returns its public key. Raises Refusal, OSError."""
+    identity = age.new_identity()
+    recipient = age_keys.format_recipient(age.recipient_of(identity))
+    try:
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    except FileExistsError:
+        raise Refusal(f"{file} exists", "name a new file") from None
+    with os.fdopen(descriptor, "w") as out:
+        out.write(f"# public key: {recipient}\n{age_keys.format_identity(identity)}\n")
+        out.flush()
+        os.fsync(descriptor)
+    sync_directory(file.parent)
+    return recipient

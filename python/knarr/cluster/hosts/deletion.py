@@ -1,0 +1,249 @@
+"""Deletes a host's data for `reset`, `down --purge` and `leave`, and says beforehand what that affects.
+
+Nothing outside the data directory is deleted, not even a volume: a copy of the data directory may still use it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import islice
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from knarr.agent.host.mounts import mount_points
+from knarr.agent.local_volumes import RECORDS_DIRECTORY, LocalVolumes, Record
+from knarr.client.errors import ApiError, Forbidden, NotFound
+from knarr.cluster import lifecycle
+from knarr.cluster.api import masters
+from knarr.cluster.api.admin_client import call
+from knarr.cluster.config import Config, load
+from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_volumes
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.kits import tree
+
+Say = Callable[[str], None]
+API_SECONDS_MAX = 5.0  # a broken cluster is a common reason to delete one
+MEASURED_FILES_MAX = 20_000  # of one volume, so that the list comes at once
+HOSTS_LISTED_MAX = 20
+SETTINGS_FILES = ("config.copy", "config.json")
+"""They are deleted last, in this order, so that an interrupted deletion can be repeated."""
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """is_inside: whether it is deleted with the data directory. is_current: whether the details are from the API,
+    rather than from the last mount."""
+
+    path: Path
+    details: Record
+    is_inside: bool
+    is_current: bool = False
+
+    @property
+    def is_disposable(self) -> bool:
+        """Whether `leave` deletes it. A recorded policy is not enough, because it may have been changed since."""
+        return self.is_inside and self.is_current and self.details.policy == "Delete"
+
+
+def volumes_in(data_dir: Path, volumes_dir: str | None = None) -> list[Volume]:
+    """The volumes that a host has on its disks or in its records."""
+    local = LocalVolumes(data_dir, Path(volumes_dir) if volumes_dir else None)
+    present = {path.name for path in local.default.glob("*") if path.is_dir()} - {LOST_AND_FOUND}
+    is_linked = local.default.is_symlink()
+    return [
+        Volume(path, local.record(name) or Record(), path.parent == local.default and not is_linked)
+        for name in sorted({*local.names(), *present})
+        for path in local.copies(name) or [local.expected(name)]
+    ]
+
+
+def with_current_details(config: Config, volumes: Iterable[Volume]) -> list[Volume]:
+    """Ask the API about each volume, until it fails to respond. A node may read only those that its pods use."""
+    found = list(volumes)
+    with suppress(ApiError, Refusal):
+        for index, volume in enumerate(found):
+            with suppress(Forbidden, NotFound):
+                spec = _get(config, f"persistentvolumes/{quote(os.fsencode(volume.path.name), safe='')}")["spec"]
+                if Path((spec.get("local") or {}).get("path", "")).name == volume.path.name:
+                    found[index] = replace(volume, details=Record.of(spec), is_current=True)
+    return found
+
+
+def _get(config: Config, path: str) -> dict[str, Any]:
+    return call(config, "GET", f"/api/v1/{path}", seconds=API_SECONDS_MAX)
+
+
+def announce(config: Config, say: Say, leaving: bool = False) -> list[str]:
+    """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
+    may_ask = leaving or supervisor_of(config) is not None
+    volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
+    if may_ask:
+        volumes = with_current_details(config, volumes)
+    doomed = [each for each in volumes if (each.is_disposable if leaving else each.is_inside)]
+    what = "this master's store and keys" if config.master and not config.store else "this host's keys"
+    say(f"This deletes {what}, its images and its logs in {config.data_dir}.")
+    _say_volumes(volumes, doomed, say)
+    _say_backups(config, say)
+    if (replaced := config.paths.data_dir / "replaced").is_dir():
+        _say_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
+    _say_hosts(config, may_ask, leaving, say)
+    return [each.path.name for each in doomed]
+
+
+def _say_list(say: Say, heading: str, lines: Iterable[str]) -> None:
+    if listed := [f"  {line}" for line in lines]:
+        say("\n".join([heading, *listed]))
+
+
+def _say_volumes(volumes: Collection[Volume], doomed: Collection[Volume], say: Say) -> None:
+    _say_list(say, "Volumes that will be deleted:", map(describe, doomed))
+    _say_list(say, "Volumes that will be kept:", (describe(each) for each in volumes if each not in doomed))
+
+
+def describe(volume: Volume) -> str:
+    details = volume.details
+    policy = details.policy + ("" if volume.is_current else " when last mounted") if details.policy else "unknown"
+    facts = (f"claim {details.claim or 'unknown'}", details.size and f"size {details.size}", _usage(volume.path))
+    return f"{volume.path}: {', '.join(filter(None, facts))}, policy {policy}"
+
+
+def _usage(path: Path) -> str:
+    try:
+        blocks = [entry.status.st_blocks for entry in islice(tree.walk(path.resolve()), MEASURED_FILES_MAX)]
+    except FileNotFoundError:
+        return "missing"
+    except OSError as error:
+        return f"cannot be measured ({error.strerror})"
+    bound = "at least " if len(blocks) == MEASURED_FILES_MAX else ""
+    kibibytes = sum(blocks) // 2
+    return f"{bound}{kibibytes >> 10} MiB used" if kibibytes >> 10 else f"{bound}{kibibytes} KiB used"
+
+
+def _say_backups(config: Config, say: Say) -> None:
+    directories, chosen = {config.paths.backups}, config.snapshot_dir or ""
+    if chosen.startswith("/"):
+        directories.add(Path(chosen))
+    inside = [each for each in directories if each.resolve().is_relative_to(config.paths.data_dir.resolve())]
+    files = sorted(file for directory in inside for file in directory.glob("*") if not file.name.startswith("."))
+    _say_list(say, "Backups that will be deleted:", map(str, files))
+    if chosen and Path(chosen) not in inside:
+        say(f"The backups in {chosen} will be kept.")
+
+
+def _say_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
+    own = config.server_url.removeprefix("https://") if config.master else ""
+    other_masters = [each for each in masters.known(config) if each != own]
+    hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
+    if config.master and may_ask:
+        with suppress(ApiError, Refusal):
+            nodes = [each["metadata"] for each in _get(config, "nodes")["items"]]
+    if nodes is not None:
+        others = {each["name"]: CONTROL_PLANE in (each.get("labels") or {}) for each in nodes}
+        others.pop(config.node_name, None)
+        hosts = [f"{name} ({'master' if is_master else 'node'})" for name, is_master in others.items()]
+        other_masters = [name for name, is_master in others.items() if is_master]
+    if len(hosts) > HOSTS_LISTED_MAX:
+        hosts[HOSTS_LISTED_MAX:] = [f"and {len(hosts) - HOSTS_LISTED_MAX} more"]
+    if leaving:
+        _say_list(say, "Other hosts, which stay in the cluster:", hosts)
+    elif config.master and not other_masters:
+        say("This is the only master" + ("." if config.store else ", so the whole cluster is deleted."))
+        _say_list(say, "Other hosts, which lose their master:", hosts)
+    else:
+        _say_list(say, "Other hosts, which are not told (`knarr leave` tells them):", hosts)
+        if config.master and not config.store:
+            say("The other masters still count this one, and stop working if they are no majority without it.")
+    if config.master and nodes is None:
+        say("The API does not respond, so the cluster's other nodes are not listed.")
+
+
+def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> None:
+    """List what is affected, then stop the host and delete its data directory, or what `leave` has kept of it.
+    confirm(question): raises to cancel. Raises Refusal."""
+    data_dir = Path(directory)
+    if not has_only_kept_volumes(data_dir):
+        config = load(directory)
+        announce(config, say)
+        if confirm is not None:
+            what = "the cluster's data" if config.master else "this node"
+            confirm(f"Delete {what} in {directory}?")
+        lifecycle.down(config, say)
+        delete_data(config)
+        say(f"{directory} deleted")
+        return
+    volumes = volumes_in(data_dir)
+    say(f"{directory} holds no cluster, only what `knarr leave` has kept.")
+    _say_volumes(volumes, [each for each in volumes if each.is_inside], say)
+    if confirm is not None:
+        confirm(f"Delete {directory}?")
+    _refuse_mounts(data_dir, lambda _point: True)
+    _delete_entries(data_dir)
+    say(f"{directory} deleted")
+
+
+def delete_data(config: Config) -> None:
+    """Delete the data directory. Raises Refusal."""
+    _refuse_mounts(config.paths.data_dir, lambda _point: True)
+    _delete_kubeconfig(config)
+    _delete_entries(config.paths.data_dir)
+
+
+def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> None:
+    """Delete the data directory, except for the volumes that are not named in `doomed`. Raises Refusal."""
+    data_dir, local = config.paths.data_dir, LocalVolumes(config.paths.data_dir)
+    volumes = volumes_in(data_dir, config.volumes_dir)
+    kept = [each for each in volumes if not (each.is_inside and each.path.name in doomed)]
+    if not kept:
+        delete_data(config)
+        say(f"{data_dir} deleted")
+        return
+    deleted = [each.path for each in volumes if each not in kept]
+    _refuse_mounts(
+        data_dir, lambda point: not point.is_relative_to(local.default) or any(map(point.is_relative_to, deleted))
+    )
+    for path in deleted:
+        tree.remove(path)
+        if all(each.path.name != path.name for each in kept):
+            local.forget(path.name)
+    local.records.mkdir(0o700, exist_ok=True)  # it marks the directory as knarr's
+    _delete_kubeconfig(config)
+    _delete_entries(data_dir, keep=(local.default.name, local.records.name))
+    _say_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
+    say(
+        f"`knarr join` with this data directory and the node name {config.node_name} uses them again;"
+        " `knarr reset` deletes those in the data directory"
+    )
+
+
+def _refuse_mounts(data_dir: Path, is_affected: Callable[[Path], bool]) -> None:
+    directory = data_dir.resolve()
+    for point in map(Path, mount_points(directory)):
+        if point != directory and is_affected(point):
+            raise Refusal(
+                f"nothing was deleted, because a file system is mounted at {point}",
+                "unmount it, then run `knarr reset`",
+            )
+
+
+def _delete_kubeconfig(config: Config) -> None:
+    if config.kubeconfig:
+        copy, ours = Path(config.kubeconfig), config.paths.admin_kubeconfig
+        # do not delete files that others have created there since
+        if copy.exists() and ours.exists() and copy.read_bytes() == ours.read_bytes():
+            copy.unlink()
+
+
+def _delete_entries(data_dir: Path, keep: Collection[str] = ()) -> None:
+    last = (RECORDS_DIRECTORY, *SETTINGS_FILES)
+    for name in (*(entry.name for entry in data_dir.iterdir() if entry.name not in last), *last):
+        if name not in keep:
+            tree.remove(data_dir / name)
+    # A mount or link was set up by the administrator.
+    if not keep and not mount_points(data_dir.resolve()) and not data_dir.is_symlink():
+        data_dir.rmdir()

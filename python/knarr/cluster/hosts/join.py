@@ -1,0 +1,116 @@
+"""`knarr join`: adds this host to a cluster, as a node or a master. It writes no files before the cluster has accepted
+it. rejoin.py handles a host that has joined before.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+from urllib.parse import urlsplit
+
+from knarr.cluster import lifecycle
+from knarr.cluster.address import source_address
+from knarr.cluster.config import DEFAULTS, is_given, load, remembered, resolved, settle
+from knarr.cluster.hosts.join_request import (
+    ANOTHER,
+    Cluster,
+    ask_master,
+    ask_node,
+    cluster_settings,
+    inherit_security,
+    save,
+    shared,
+    trusted,
+)
+from knarr.cluster.hosts.rejoin import rejoin
+from knarr.cluster.hosts.tokens import TOKEN
+from knarr.cluster.pki.prepare import make_data_dir, undo
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import audit, log_config, security
+
+Say = Callable[[str], None]
+
+
+def join(
+    data_dir: str | None,
+    server: str,
+    token: str,
+    ca_hash: str,
+    master: bool,
+    given: Mapping[str, Any],
+    say: Say,
+) -> None:
+    """Join and start; returns once the node is Ready. Raises Refusal."""
+    url = checked_server(server)
+    if not TOKEN.fullmatch(token):
+        raise Refusal("--token is invalid; a token looks like abcdef.0123456789abcdef", ANOTHER)
+    if not re.fullmatch(r"sha256:[0-9a-f]{64}", ca_hash):
+        raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", ANOTHER)
+    directory = resolved(data_dir)
+    if remembered(directory):
+        rejoin(load(directory), Cluster(url, token, ca_hash), master, given, say)
+        return
+    for name in ("kubeconfig", "tls_san"):
+        if given.get(name) and not master:
+            raise Refusal(f"--{name.replace('_', '-')} is for masters", "leave it out")
+    detect = given.get("node_ip") in (None, "auto")
+    chosen = {
+        "node_ip": address_towards(url) if detect else given["node_ip"],
+        "node_ip_detected": detect,
+        "port": given.get("port") or urlsplit(url).port,
+        "role": "master" if master else "node",
+        "join": url.removeprefix("https://"),
+    }
+    config = security.with_files_read(settle(directory, {**given, **chosen}), say)
+    given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
+    if config.paths.store.exists():
+        raise Refusal(
+            f"{directory} holds a cluster's data, and {config.paths.config} is gone",
+            "start it with `knarr up` and its flags, or name another directory with --data-dir",
+        )
+    there = config.paths.data_dir.exists()
+    make_data_dir(config.paths)  # check this before the cluster relies on this host
+    fresh = not any(config.paths.data_dir.iterdir())
+    try:
+        authority = trusted(url, ca_hash)
+        cluster = cluster_settings(url, authority, token, say)
+        settings = shared(dict(cluster.get("settings", {})), given)
+        if master and "security" in cluster:
+            settings |= inherit_security(config, cluster["security"])
+        config = security.with_files_read(settle(directory, {**dataclasses.asdict(config), **settings}), say)
+        log_config.check_files(config, None)
+        audit.check_log_path(config, None)
+        # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
+        lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
+        files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
+    except BaseException:  # an interrupt too
+        if fresh:
+            undo(config.paths, there)
+        raise
+    config = settle(directory, {**dataclasses.asdict(config), **files.settings})
+    save(config, files)
+    say(f"joined {url} as {config.node_name}")
+    lifecycle.up_detached(config, say)
+
+
+def checked_server(text: str) -> str:
+    """--server as a URL without a path. Raises Refusal."""
+    parts = urlsplit(text if "://" in text else f"https://{text}")
+    try:
+        port = parts.port or 6443
+    except ValueError:
+        port = 0
+    if parts.scheme != "https" or not parts.hostname or not port or parts.path not in ("", "/"):
+        raise Refusal(f"--server {text!r} is not a server's URL", "use one such as https://192.168.1.10:6443")
+    host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
+    return f"https://{host}:{port}"
+
+
+def address_towards(url: str) -> str:
+    """The local address for connections to a server. Raises Refusal."""
+    try:
+        return source_address(urlsplit(url).hostname or "")
+    except OSError as cause:
+        raise Refusal(f"{url} cannot be reached: {cause.strerror}", "check --server and this host's routes") from None

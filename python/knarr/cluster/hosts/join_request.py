@@ -1,0 +1,253 @@
+"""The requests with which a host joins a cluster.
+
+The host first fetches the CA from the given server, and trusts it only if its key has the given hash. From then on
+it accepts only servers with a certificate of that CA.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import dataclasses
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
+from knarr.client.kubeconfig import Connection
+from knarr.client.tunnel import server_time
+from knarr.cluster import encryption
+from knarr.cluster.api import group_record
+from knarr.cluster.api.admin_client import no_response, send
+from knarr.cluster.api.group_record import Group, Record, group_in
+from knarr.cluster.api.masters import remember
+from knarr.cluster.config import DEFAULTS, Config, write_private
+from knarr.cluster.pki import raft_ca
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import security, store_settings
+from knarr.cluster.settings.declarations import SHARED, describe
+from knarr.cluster.waiting import wait_until
+from knarr.kits.crypto.pem import blocks
+from knarr.kits.deadline import Deadline
+
+CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
+RESPONSE_SECONDS_MAX = 60.0
+BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
+SHARED_DEFAULTS = {name: DEFAULTS[name] for name in SHARED}  # an older master does not send the settings that it lacks
+Say = Callable[[str], None]
+NO_RESPONSE = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
+ANOTHER = (
+    "on a master, run `knarr token create --print-join-command`, with --master for a master,"
+    " and use the command that it prints"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """The cluster that a join command names."""
+
+    url: str
+    token: str = dataclasses.field(repr=False)
+    ca_hash: str
+
+    @property
+    def address(self) -> str:
+        return self.url.removeprefix("https://")
+
+
+def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, Any]:
+    """Write the files of the cluster's security settings, and return the settings. Raises Refusal."""
+    values, files = security.inherited(config, cluster)
+    for path, content in files.items():
+        write_private(config.paths.data_dir / path, content)
+    return values
+
+
+def authority_with(bundle: str, ca_hash: str) -> str:
+    """The one among several CAs (PEM) whose key has this hash; "" if there is none. Raises ValueError."""
+    from knarr.kits.crypto.certificates import key_hash
+
+    return next((each for each in blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
+
+
+@dataclass(frozen=True, slots=True)
+class Told:
+    """The cluster's response to this host. contents: of files in the data directory, by path."""
+
+    settings: dict[str, Any]
+    masters: list[str]
+    contents: dict[str, bytes]
+    group: Group | None
+    encryption_keys: str = dataclasses.field(default="", repr=False)
+
+
+def save(config: Config, told: Told) -> None:
+    """Write a host's new identity and its settings. Raises Refusal, OSError."""
+    # The agent's certificate last: until then a node counts as damaged, so an interrupted command starts over.
+    for path in sorted(told.contents, key=lambda path: path == "pki/agent.crt"):
+        write_private(config.paths.data_dir / path, told.contents[path])
+    if told.encryption_keys:
+        encryption.restore_keys(config, told.encryption_keys.encode())
+    remember(config, told.masters)
+    config.save()
+    if told.group is None:
+        config.paths.group.unlink(missing_ok=True)
+    else:
+        group_record.write(config, Record(told.group))
+
+
+def ask_node(
+    config: Config,
+    url: str,
+    authority: str,
+    token: str,
+    given: Mapping[str, Any],
+    say: Say,
+) -> Told:
+    """Join as a node. The private keys never leave this host. Raises Refusal."""
+    from knarr.kits.crypto.certificates import make_key, pem_of_key, request
+
+    keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
+    requests = {name: request(key) for name, key in keys.items()}
+    asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
+    answer = told(url, authority, token, asked, say)
+    contents = {"pki/ca.crt": answer.get("authorities", authority).encode()}
+    for name, key in keys.items():
+        contents[f"pki/{name}.key"] = pem_of_key(key)
+        contents[f"pki/{name}.crt"] = answer["certificates"][name].encode()
+    return Told(
+        shared(SHARED_DEFAULTS | answer["settings"], given), answer["masters"], contents, group_in(answer.get("group"))
+    )
+
+
+def ask_master(
+    config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say, replaces: bool = False
+) -> Told:
+    """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
+    replaces: whether it takes the place of the member with its name. Raises Refusal."""
+    asked: dict[str, Any] = {
+        "name": config.node_name,
+        "address": config.node_ip,
+        "member": config.member_address,
+        "raftCA": True,
+        "replaces": replaces,
+    }
+    asked["security"] = security.fingerprints(security.shared(config))
+    answer = told(url, authority, token, asked, say)
+    contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
+    settings, group = shared(SHARED_DEFAULTS | answer["settings"], given), group_in(answer.get("group"))
+    if "store" not in answer:
+        settings |= (
+            {name: DEFAULTS[name] for name in store_settings.EXTERNAL} if replaces else {}
+        )  # it may have left etcd
+        contents["invitation"] = base64.b64decode(answer["invitation"])
+        if answer.get("raftCARequired"):
+            contents[f"pki/{raft_ca.REQUIRED}"] = b""
+        return Told(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+    # The files of the flags, if there are any, are this host's own.
+    settings |= shared(answer["store"]["settings"], given)
+    for name, content in answer["store"]["files"].items():
+        if given.get(name) is None:
+            contents[f"pki/{name}.pem"] = content.encode()
+            settings[name] = str(config.paths.pki / f"{name}.pem")
+    return Told(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+
+
+def trusted(url: str, ca_hash: str) -> str:
+    """The CA (PEM) of the cluster at `url`, if its key has this hash. Raises Refusal for another CA, or if this host's
+    clock is wrong."""
+    from knarr.kits.crypto.certificates import key_hash
+
+    unverified = Connection((url,), insecure=True)
+    try:
+        authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
+        found = key_hash(authority)
+        # Nothing vouches for the other CAs in this response.
+        pinned = authority_with(authority.decode(), ca_hash)
+        now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
+    except (ConnectionFailed, OSError, EOFError) as cause:
+        raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+    except (ApiError, ValueError):
+        raise Refusal(f"{url} is not a knarr server: it does not publish a CA", ANOTHER) from None
+    if not pinned:
+        raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", ANOTHER)
+    refuse_clock(now)
+    return pinned
+
+
+def refuse_clock(server_now: datetime | None) -> None:
+    """Raises Refusal if the clocks of the server and this host differ."""
+    ahead = time.time() - server_now.timestamp() if server_now else 0.0
+    if abs(ahead) > CLOCK_SECONDS_MAX:
+        how = f"{abs(ahead):.0f} s {'ahead of' if ahead > 0 else 'behind'}"
+        raise Refusal(f"this host's clock is {how} the master's", "set the clock, preferably with NTP on all hosts")
+
+
+def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
+    """Send a request to join, and repeat it while the cluster asks for patience. Raises Refusal, ApiError."""
+    connection = Connection((url,), ca=authority.encode(), token=token)
+    response: dict[str, Any] = {}
+
+    def pending() -> str:
+        try:
+            response.update(
+                send(connection, lambda http: http.call("POST", "/knarr/v1/join", None, body), RESPONSE_SECONDS_MAX)
+            )
+        except ConnectionFailed as cause:
+            if "the server's certificate" in cause.message:
+                reason = cause.message.split(": ")[1]
+                raise Refusal(f"{url} could not prove that it belongs to that cluster: {reason}", ANOTHER) from None
+            raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+        except ApiError as error:
+            if error.code in (429, 503) or error.retry_after:
+                return error.message
+            raise
+        return ""
+
+    wait_until(
+        "the cluster to accept this host", pending, Deadline(BUSY_SECONDS_MAX), "see `knarr status` on a master", say
+    )
+    return response
+
+
+def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str, Any]:
+    """The shared settings and, for a master, the security settings, so that the host can be checked against them before
+    it joins. Empty if the master is too old for this request, or rejects the token: the request to join reports that.
+    Raises Refusal."""
+    try:
+        return post(url, authority, token, {"settingsOnly": True}, say)
+    except ApiError:
+        return {}
+
+
+def told(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
+    """The cluster's response to a request to join. Raises Refusal."""
+    try:
+        return post(url, authority, token, asked, say)
+    except Unauthorized:
+        raise Refusal("the token is unknown or has expired", ANOTHER) from None
+    except ApiError as error:
+        hint = HINTS.get(error.code, ANOTHER)
+        if error.code == 409 and "member" in asked:
+            hint += f"; a master that lost its disk comes back after `knarr member remove {asked['name']}` on another"
+        raise Refusal(f"the cluster refuses: {error.message}", hint) from None
+
+
+HINTS = {
+    400: "name an address that the masters can reach with --node-ip; `knarr check` shows a closed firewall",
+    409: "use a different name and address, with --node-name and --node-ip",
+    422: "choose another --node-name or --node-ip",
+    503: "see `knarr status` on that master",
+    504: "see `knarr status` on that master",
+    404: "the master runs an older version of knarr: upgrade it first",
+}
+
+
+def shared(settings: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+    """The cluster's settings, applied to this host. Raises Refusal if the command line has other values."""
+    for name, value in settings.items():
+        if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):
+            raise Refusal(f"--{name.replace('_', '-')} is {describe(value)} in this cluster", "leave it out")
+    return settings

@@ -1,0 +1,203 @@
+"""This host as a member of the cluster: lists the masters, removes hosts, and records new addresses."""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import quote
+
+from knarr.client.drain import Options, cordon, evict, has_ended, verdict
+from knarr.client.errors import ApiError, NotFound
+from knarr.cluster import address, lifecycle, store_guard
+from knarr.cluster.api import group_record
+from knarr.cluster.api.admin_client import call, failing_as, with_master
+from knarr.cluster.api.masters import api_address, known, remember
+from knarr.cluster.config import Config, bracketed
+from knarr.cluster.hosts import deletion
+from knarr.cluster.pki.rotation_state import value_in
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import startup
+from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+
+MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
+NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
+NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
+DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
+DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
+Say = Callable[[str], None]
+
+
+def group(config: Config) -> dict[str, Any]:
+    """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+    with failing_as("cannot list the members"):
+        return call(config, "GET", MEMBERS)
+
+
+def would_hear(standing: dict[str, Any], member: dict[str, Any]) -> bool:
+    """Whether this master would hear from that one if it worked. A follower hears only from the leader."""
+    return bool(standing["leads"] or standing["leader"] is None or member["leads"])
+
+
+def remove(config: Config, name: str) -> None:
+    """Remove a master permanently, and revoke its certificates. Raises Refusal."""
+    with failing_as(f"{name} cannot be removed"):
+        try:
+            call(config, "DELETE", f"{MEMBERS}/{quote(name, safe='')}", seconds=60)
+        except NotFound:
+            raise Refusal(f"there is no member {name}", "see `knarr member list`") from None
+
+
+def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
+    """Remove another host, and revoke its credentials. force: also if nothing is known of it. Raises Refusal."""
+    is_member = any(each["name"] == name for each in group(config)["members"])
+    if name == config.node_name:
+        raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
+    if not NAME.fullmatch(name):
+        raise Refusal(f"{name!r} is not the name of a host", "see `kubectl get nodes`")
+    with failing_as(f"{name} cannot be removed"):
+        node, record = (found(config, path + name) for path in (NODES, HOST_RECORDS))
+        if not (is_member or node or record or force):
+            raise Refusal(f"there is no host {name}", "see `kubectl get nodes`; if its Node is deleted, add --force")
+        if is_member and not config.store:
+            remove(config, name)
+        call(config, "POST", LEAVE, {"name": name})
+        with suppress(NotFound):  # its agent may have registered again before it lost its access
+            call(config, "DELETE", NODES + name)
+    labels = node.get("metadata", {}).get("labels", {})
+    if is_member or CONTROL_PLANE in labels or value_in(record, "role") == "master":
+        say(advice_after_master(config, name))
+
+
+def found(config: Config, path: str, others: bool = False) -> dict[str, Any]:
+    """An object; empty if it does not exist."""
+    try:
+        return call(config, "GET", path, others=others)
+    except NotFound:
+        return {}
+
+
+def advice_after_master(config: Config, name: str) -> str:
+    etcd = "stop it, replace the client certificate for etcd, then " if config.store else ""
+    return (
+        f"{name} knew the cluster's keys, with which it can make new credentials. Unless its disk is safe,"
+        f" {etcd}run `knarr keys rotate`, `knarr keys retire` and `knarr secrets rotate` on a master"
+    )
+
+
+def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) -> None:
+    """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
+    confirm: called once those are listed, before anything changes. Raises Refusal."""
+    if original := original_address(config):
+        raise store_guard.copy_of(config.node_name, original)
+    if config.master:
+        members = group(config)["members"]
+        remember(config, [api_address(each["address"]) for each in members])
+        if not any(each["voter"] and each["name"] != config.node_name for each in members):
+            raise Refusal(
+                "this is the only master", "join another master first. Only to delete the whole cluster: `knarr reset`"
+            )
+        if not config.store:  # before the pods are evicted
+            with failing_as("this master cannot leave"):
+                call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
+    doomed = deletion.announce(config, say, leaving=True)  # after the drain, a node may not read its volumes
+    confirm()
+    drain(config, say)
+    if config.master and not config.store:
+        with failing_as("the group stays"):
+            call(config, "DELETE", f"{MEMBERS}/{config.node_name}?leaving=true", others=True, seconds=30)
+        say(f"{config.node_name} is no longer a master")
+    lifecycle.down(config, say)
+    with failing_as("the Node stays"):
+        call(config, "POST", LEAVE, {"name": config.node_name}, others=True)
+    say(f"node {config.node_name} deleted")
+    if config.master:
+        say(advice_after_master(config, config.node_name))
+    deletion.delete_after_leaving(config, doomed, say)
+
+
+def drain(config: Config, say: Say) -> None:
+    """Cordon this node and evict its pods, except those that belong to the node. Raises Refusal if a pod does not
+    terminate."""
+    with failing_as("cannot cordon the node"):
+        try:
+            with_master(config, lambda http: cordon(http, config.node_name))
+        except NotFound:
+            return  # the Node is already deleted, so it has no pods here
+    pods = evictable(config)
+    uids = {pod["metadata"]["uid"] for pod in pods}  # as for kubectl, pods that come back do not count
+    grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in pods), default=0)
+    deadline = Deadline(DRAIN_SECONDS_MAX + grace)
+
+    def pending() -> str:
+        remaining = [pod["metadata"] for pod in evictable(config) if pod["metadata"]["uid"] in uids]
+        deadline.progress(len(remaining))
+        return "; ".join(request_eviction(config, meta) for meta in remaining)
+
+    wait_until("the pods to terminate", pending, deadline, "delete them, then run the command again", say)
+    say(f"node {config.node_name} drained")
+
+
+def request_eviction(config: Config, meta: dict[str, Any]) -> str:
+    """Evict a pod unless it is terminating already. Returns why it is still there."""
+    namespace, name = meta["namespace"], meta["name"]
+    try:
+        if "deletionTimestamp" not in meta:
+            with_master(config, lambda http: evict(http, namespace, name, DRAIN))
+    except ApiError as error:
+        return f"{namespace}/{name}: {error.message}"
+    return f"{namespace}/{name} is terminating"
+
+
+def evictable(config: Config) -> list[dict[str, Any]]:
+    with failing_as("cannot list the pods"):
+        pods = call(config, "GET", f"/api/v1/pods?fieldSelector=spec.nodeName%3D{config.node_name}")["items"]
+    return [pod for pod in pods if verdict(pod, DRAIN).remove and not has_ended(pod)]
+
+
+def original_address(config: Config) -> str:
+    """The address of another host that is alive under this host's name; "" if there is none, or no master tells."""
+    from knarr.agent.node.duplicate import foreign_address
+    from knarr.apiserver.routes.join import renewed
+
+    try:
+        node, lease = (found(config, path + config.node_name, others=True) for path in (NODES, LEASES))
+    except (ApiError, Refusal):
+        return ""
+    # A copy that has never started still has the original's address in its settings.
+    other = foreign_address(node, config.node_ip if address.is_local(config.node_ip) else "")
+    return other if renewed(lease) else ""
+
+
+def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
+    """Tell this host the new IP addresses of masters, by name, and start it with them. Raises Refusal, OSError."""
+    record = group_record.read(config)
+    if config.master:
+        names = {config.node_name, *(record.masters if record else ())}
+        if unknown := sorted(moved.keys() - names):
+            raise Refusal(f"there is no master {unknown[0]}", f"this host knows {', '.join(sorted(names))}")
+        own = moved.get(config.node_name, config.node_ip)
+        if config.node_name in moved and not address.is_local(own):
+            raise Refusal(f"this host is {config.node_name}, and does not have the address {own}", "check the command")
+        config = dataclasses.replace(config, node_ip=own)
+    config = startup.with_current_address(config, say) if config.master else config
+    lifecycle.end_servers(config, say)
+    record = group_record.read(config)  # the server has written it once more
+    if config.master:
+        ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
+        by_name = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
+        if record is not None:
+            group_record.write(config, dataclasses.replace(record, masters=record.masters | by_name))
+        remember(config, list(by_name.values()))
+    else:  # a node does not know the masters by name; they usually share one port
+        known_ports = dict.fromkeys(each.rpartition(":")[2] for each in known(config))
+        listed = remember(config, [f"{bracketed(ip)}:{port}" for ip in moved.values() for port in known_ports])
+        config = dataclasses.replace(config, join=listed[0])
+    lifecycle.up_detached(startup.with_current_address(config, say), say)

@@ -1,0 +1,119 @@
+"""`knarr recover`: makes one master a new group, after a majority of the old one is lost for good."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from knarr.client.errors import ApiError
+from knarr.cluster import lifecycle, store_guard
+from knarr.cluster.api import group_record, masters, peers
+from knarr.cluster.api.admin_client import call_at
+from knarr.cluster.api.group_record import Record
+from knarr.cluster.api.peers import Peer
+from knarr.cluster.config import Config
+from knarr.cluster.hosts.membership import MEMBERS
+from knarr.cluster.pki.key_file import check_key_file
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import master_status
+from knarr.cluster.supervision.failures import forget_refusal
+
+Say = Callable[[str], None]
+
+
+def recover(config: Config, say: Say) -> None:
+    """Start a new group with only this master. Raises Refusal, OSError."""
+    if not config.master:
+        raise Refusal("this host is a node, and has no copy of the data", "run it on one of the remaining masters")
+    if config.store:
+        raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
+    check_key_file(config)  # the running server may have the last copy of the key
+    record, fellows = group_record.read(config), peers.fellow_masters(config)
+    found = peers.ask(config, fellows)
+    refuse_needless(config, record, fellows, found)
+    master_status.refuse_unverified(config, fellows, found)
+    if not fellows and any(each.ready for each in peers.ask(config, [masters.own_address(config)])):
+        say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
+        return
+    if not store_guard.has_data(config):
+        raise Refusal(f"{config.paths.store} has no data to recover", store_guard.cure(config))
+    lifecycle.end_servers(config, say)
+    is_whole = store_guard.is_rescued(config) or store_guard.stored_problem(config) is None
+    group = group_record.successor(refound(config), record.latest if record else None, *(each.group for each in found))
+    config.paths.invitation.unlink(missing_ok=True)
+    begin_group(config, group, [*fellows, *(record.former if record else ())])
+    say(f"{config.node_name} is now the only master, of {group}")
+    if not is_whole:
+        say("this master's store was not up to date: the writes that it lacks are lost")
+    elif fellows:
+        say("writes that had not reached this master are lost")
+    if fellows:
+        say("the other masters stop when they meet this one; to bring one back, run `knarr join --master` on it")
+    lifecycle.up_detached(config, say)
+
+
+def refuse_needless(config: Config, record: Record | None, fellows: list[str], found: list[Peer]) -> None:
+    """Raises Refusal if the cluster works or can work, or if another master has more of its data."""
+    current = [each for each in found if record is None or record.group.admits(each.group)]
+    problem = store_guard.local_problem(config)
+    if working := next((each for each in current if each.ready), None):
+        is_outdated = problem is not None or (record is not None and peers.latest_after(record, current) is not None)
+        hint = store_guard.REPLACE if is_outdated else "nothing needs to be recovered; `knarr status` checks this host"
+        raise Refusal(f"the cluster works: the master at {working.address} has a leader", hint)
+    is_majority = 2 * (len(current) + 1) > len(fellows) + 1
+    if current and is_majority and store_guard.stored_problem(config) is None:
+        addresses = ", ".join(each.address for each in current)
+        hint = "start this master with `knarr up`, and check that the masters reach each other"
+        raise Refusal(f"this master and {addresses} are a majority, so nothing needs to be recovered", hint)
+    for peer in current:
+        if problem is not None or (record is not None and applied_at(config, peer) > applied_here(config, record)):
+            message = f"the master at {peer.address} has more of the cluster's data than this one"
+            raise Refusal(message, "run `knarr recover --force-new-cluster` there")
+
+
+def applied_at(config: Config, peer: Peer) -> int:
+    """The last entry that a master has applied; 0 if it does not tell."""
+    try:
+        return int(call_at(config, peer.address, "GET", MEMBERS)["standing"].get("applied", 0))
+    except (ApiError, Refusal):
+        return 0
+
+
+def applied_here(config: Config, record: Record) -> int:
+    """0 if this master's store has lost data."""
+    return 0 if store_guard.stored_problem(config) else record.applied
+
+
+def refound(config: Config) -> str:
+    """Make the store a new group, and return its id. Raises Refusal, OSError."""
+    from knarr import _core
+
+    member = config.paths.store / "member"
+    damaged = member.with_name("member.damaged")
+    try:
+        try:
+            return _core.Store.recover(config.paths.store, config.node_name, config.member_address)
+        except OSError as cause:
+            if not getattr(cause, "unusable", False) or not member.exists():
+                raise
+        member.rename(damaged)  # the new group does not need it, and it may be all that is damaged
+        try:
+            return _core.Store.recover(config.paths.store, config.node_name, config.member_address)
+        except OSError:
+            damaged.replace(member)
+            raise
+    except OSError as cause:
+        if getattr(cause, "unusable", False):
+            hint = "recover on another master, or run `knarr snapshot restore FILE` with the newest backup"
+            raise Refusal(str(cause), hint) from None
+        raise Refusal(str(cause), f"check the disk of {config.paths.store}, then run the command again") from None
+
+
+def begin_group(config: Config, group: group_record.Group, former: list[str]) -> None:
+    """Record that this master's store is the first member of a new group. former: the addresses of masters that must
+    stop if they return. Raises OSError."""
+    own = masters.own_address(config)
+    others = tuple(each for each in dict.fromkeys(former) if each != own)[: masters.KNOWN_MAX]
+    group_record.write_label(config.paths.store, group)
+    group_record.write(config, Record(group, member=1, masters={config.node_name: own}, former=others))
+    config.paths.masters.unlink(missing_ok=True)
+    forget_refusal(config)

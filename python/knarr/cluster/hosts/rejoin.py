@@ -1,0 +1,227 @@
+"""`knarr join` on a host that has joined before: starts it, and first replaces its store or certificates if they are
+lost, damaged or no longer accepted. Its volumes, images, logs and backups stay."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
+from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
+from knarr.cluster import lifecycle, store_guard
+from knarr.cluster.api import group_record, masters, peers
+from knarr.cluster.api.admin_client import call_at, send
+from knarr.cluster.api.group_record import Record
+from knarr.cluster.config import Config, settle, with_defaults
+from knarr.cluster.hosts import replaced
+from knarr.cluster.hosts.join_request import (
+    RESPONSE_SECONDS_MAX,
+    Cluster,
+    ask_master,
+    ask_node,
+    authority_with,
+    cluster_settings,
+    inherit_security,
+    save,
+    trusted,
+)
+from knarr.cluster.hosts.membership import MEMBERS, original_address
+from knarr.cluster.pki import rotation_state
+from knarr.cluster.pki.credentials import certificate_problem
+from knarr.cluster.pki.key_file import key_file_problem
+from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import startup
+from knarr.cluster.settings.declarations import SECURITY
+from knarr.cluster.settings.security import with_files_read
+from knarr.cluster.settings.validation import checked
+from knarr.cluster.supervision.supervisor import STOP_SECONDS_MAX, role_of, supervisor_of
+
+Say = Callable[[str], None]
+FOR_MASTERS = (
+    *("kubeconfig", "tls_san", "control_plane_only", "scheduler_config", "encryption_provider_config"),
+    *(each.field for each in SECURITY),
+    *(each.name for each in dataclasses.fields(Config) if each.name.startswith(("store", "snapshot_", "audit_"))),
+)
+
+
+def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any], say: Say) -> None:
+    """Raises Refusal if the host belongs to another cluster, or works in another role or under another name."""
+    try:
+        authority = trusted(cluster.url, cluster.ca_hash)
+    except Refusal:
+        if not authority_with(trusted_before(known), cluster.ca_hash) or local_reason(known):
+            raise
+        authority = ""  # a provisioning script repeats its command, and that master may be gone
+    if authority:
+        require_same_cluster(known, cluster, authority)
+        if reason := reason_to_replace(known, cluster, authority, given):
+            replace(known, cluster, authority, master, given, reason, say)
+            return
+    if known.master != master:
+        hint = "add --master" if known.master else "leave out --master; see docs/cluster.md to change its role"
+        raise Refusal(f"this host has already joined as a {known.role}", hint)
+    if not master:
+        introduce(known, cluster, authority, say)
+    try:
+        lifecycle.up_detached(startup.configure(startup.Requested(known.data_dir, dict(given), {}), say), say)
+    except Refusal:
+        # The other masters find a rollback only when this one runs.
+        if not (authority and master and (reason := store_reason(known))):
+            raise
+        replace(known, cluster, authority, master, given, reason, say)
+
+
+def require_same_cluster(known: Config, cluster: Cluster, authority: str) -> None:
+    """Raises Refusal."""
+    if is_same_cluster(known, cluster, authority):
+        return
+    hint = "check that this is the right host and command, or name another directory with --data-dir"
+    if not trusted_before(known):
+        hint = f"if it is this host's cluster after all, copy pki/ca.crt from a master. Otherwise {hint}"
+    elif rotation_state.own(known.paths.pki) is not None:
+        hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Or {hint}"
+    raise Refusal(f"{known.data_dir} belongs to another cluster", hint)
+
+
+def is_same_cluster(known: Config, cluster: Cluster, authority: str) -> bool:
+    if not (bundle := trusted_before(known)):  # only the group is left to go by
+        record, named = group_record.read(known), peers.ask(known, [cluster.address], authority.encode())
+        return record is None or all(record.group.admits(each.group) for each in named)
+    if authority_with(bundle, cluster.ca_hash):
+        return True
+    try:  # the server's chain leads back to every CA that its cluster had lately
+        connection = Connection((cluster.url,), bundle.encode())
+        send(connection, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
+    except ConnectionFailed:
+        return False
+    return True
+
+
+def trusted_before(known: Config) -> str:
+    """This host's CAs (PEM), from their file or else from its kubeconfig; "" if both are lost."""
+    from cryptography.x509 import load_pem_x509_certificates
+
+    for read in ((known.paths.pki / "ca.crt").read_bytes, lambda: load_kubeconfig(known.paths.admin_kubeconfig).ca):
+        with suppress(OSError, ValueError, ConfigError):
+            bundle = read() or b""
+            load_pem_x509_certificates(bundle)
+            return bundle.decode()
+    return ""
+
+
+def local_reason(known: Config) -> str:
+    """Why this host cannot start, by its own files; "" if it can."""
+    problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
+    return problem.message if problem else ""
+
+
+def store_reason(known: Config) -> str:
+    """Why this master's store cannot be used; "" if it can."""
+    if any(each.ready for each in peers.ask(known, [masters.own_address(known)])):
+        return ""
+    lifecycle.end_servers(known, lambda _text: None)  # a server that keeps refusing to start locks the store
+    problem = store_guard.stored_problem(known)
+    return problem.message if problem else ""
+
+
+def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Mapping[str, Any]) -> str:
+    """Why this host needs a new store or new certificates; "" if it does not. Raises Refusal."""
+    record = group_record.read(known)
+    theirs = next((each.group for each in peers.ask(known, [cluster.address], authority.encode())), None)
+    if known.master and record and theirs and record.group.succeeds(theirs) and not record.removed:
+        message = f"the master at {cluster.address} belongs to {theirs}, which this host's has succeeded"
+        raise Refusal(message, "that master has to join this one, not the other way round; see docs/recovery.md")
+    if reason := local_reason(known):
+        return reason
+    try:
+        listed = call_at(known, cluster.address, "GET", MEMBERS if known.master else "/version")
+    except Unauthorized:
+        return "the cluster rejects its certificate"
+    except (ApiError, Refusal):
+        listed = {}
+    if given.get("node_name") not in (None, known.node_name) and (address := original_address(known)):
+        return f"it is a copy of {known.node_name} at {address}"
+    if not known.master:
+        return ""
+    if record and theirs and theirs.id != record.group.id:
+        return f"the cluster continues as {theirs}"
+    if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
+        return store_guard.removed().message
+    return store_reason(known)
+
+
+def introduce(known: Config, cluster: Cluster, authority: str, say: Say) -> None:
+    """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises Refusal, OSError."""
+    is_new = cluster.address not in masters.known(known) and (bool(authority) or cluster.address != known.join)
+    if follow_group(known, cluster, authority, say) or is_new:
+        masters.remember(known, [cluster.address])
+        if supervisor_of(known) is not None and (agent := role_of(known, "agent")) is not None:
+            agent.end(STOP_SECONDS_MAX["agent"])  # its successor reads the list, and finds the pods
+
+
+def follow_group(known: Config, cluster: Cluster, authority: str, say: Say) -> bool:
+    """Let a node use the named master although its group does not succeed the recorded one. That happens after a
+    restore under a wrong clock, or by an earlier release. Returns whether the record has changed. Raises Refusal."""
+    record = group_record.read(known)
+    named = peers.ask(known, [cluster.address], authority.encode()) if authority else []
+    if record is None or not named or record.group.admits(named[0].group):
+        return False
+    for peer in peers.ask(known, masters.known(known)):
+        if record.group.admits(peer.group):
+            message = f"the master at {cluster.address} is not part of this node's {record.group}"
+            raise Refusal(message, f"use the command that the master at {peer.address} prints")
+    say(f"warning: leaving {record.group}, of which no master responds, for an earlier or unrelated one")
+    if named[0].group is None:
+        known.paths.group.unlink()
+    else:
+        group_record.write(known, Record(named[0].group))
+    return True
+
+
+def replace(
+    known: Config, cluster: Cluster, authority: str, master: bool, given: Mapping[str, Any], reason: str, say: Say
+) -> None:
+    """Join anew, then start. Nothing is replaced before the cluster has accepted this host. Raises Refusal."""
+    if known.master and not master and given.get("master") is not False:
+        hint = f"add --master: {JOIN_AS_MASTER}. To make it a node instead, add --no-master"
+        raise Refusal("this host is a master, and this command is for nodes", hint)
+    say(f"joining anew, because {reason}")
+    config = startup.with_current_address(new_settings(known, cluster, master, given), say)
+    lifecycle.end_servers(known, say)  # the cluster does not replace a host that is alive
+    if master:
+        security = cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
+        config = with_files_read(settle_from(config, inherit_security(config, security)), say)
+        files = ask_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
+    else:
+        files = ask_node(config, cluster.url, authority, cluster.token, given, say)
+    config = settle_from(config, files.settings)
+    if aside := replaced.set_aside(config):
+        say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
+    known.paths.masters.unlink(missing_ok=True)
+    save(config, files)
+    say(f"joined {cluster.url} again as {config.node_name}, a {config.role}")
+    lifecycle.up_detached(config, say)
+
+
+def new_settings(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any]) -> Config:
+    """This host's settings in its new role. Raises Refusal."""
+    config = settle(known.data_dir, given)
+    lost = [each.field for each in SECURITY if each.key.endswith(("-config", "-file")) and is_lost(config, each.field)]
+    config = with_defaults(config, lost if master else FOR_MASTERS)  # a master inherits the lost files again
+    config = dataclasses.replace(config, role="master" if master else "node", join=cluster.address)
+    lifecycle.refuse_abandoning_pods(config)
+    return checked(config)
+
+
+def is_lost(config: Config, field: str) -> bool:
+    path = getattr(config, field)
+    return bool(path) and path.startswith(str(config.paths.pki)) and not os.path.exists(path)
+
+
+def settle_from(config: Config, values: Mapping[str, Any]) -> Config:
+    changes: dict[str, Any] = {name: tuple(each) if isinstance(each, list) else each for name, each in values.items()}
+    return checked(dataclasses.replace(config, **changes))

@@ -1,0 +1,65 @@
+"""Replaces a host's store and identity. What was there is moved to `replaced/TIME`; nothing else is touched."""
+
+from __future__ import annotations
+
+import datetime
+import itertools
+import os
+import shutil
+from pathlib import Path
+
+from knarr.cluster.config import Config
+from knarr.cluster.pki.prepare import LOST_AND_FOUND
+from knarr.cluster.settings import declarations
+from knarr.kits.system.paths import make_directory, sync_directory
+
+
+def set_aside(config: Config) -> Path | None:
+    """Empty `store` and `pki`, except for files that a setting names. Returns where their contents are now; None if
+    there were none. The record stays, so that a master does not start until it has a store again. Raises OSError."""
+    paths = config.paths
+    folders = [each for each in (paths.store, paths.pki) if each.is_dir() and any(_entries(each))]
+    if not folders:
+        return None
+    aside = _new_directory(paths.replaced)
+    for file in (paths.config, paths.group, paths.masters, paths.invitation):
+        if file.is_file():
+            shutil.copy2(file, aside)
+    named = [getattr(config, each.field) for each in declarations.HOST if each.type == "path"]
+    kept = [Path(each) for each in named if each and each != config.encryption_provider_config]
+    for folder in folders:
+        move_entries(folder, aside / folder.name, kept)
+    paths.invitation.unlink(missing_ok=True)
+    return aside
+
+
+def move_entries(source: Path, target: Path, kept: list[Path] | None = None) -> None:
+    """Entry by entry, because either directory may be a mount or a link to another disk. kept: files that are copied
+    instead. Raises OSError."""
+    make_directory(target, 0o700)
+    for entry in _entries(source):
+        if entry in (kept or ()):
+            shutil.copy2(entry, target)
+        else:
+            shutil.move(entry, target / entry.name, copy_function=_copy_durably)
+    sync_directory(target)
+    sync_directory(source)
+
+
+def _entries(folder: Path) -> list[Path]:
+    return sorted(each for each in folder.iterdir() if each.name != LOST_AND_FOUND)
+
+
+def _copy_durably(source: str, target: str) -> None:
+    shutil.copy2(source, target)
+    with open(target, "rb") as file:
+        os.fsync(file.fileno())
+
+
+def _new_directory(parent: Path) -> Path:
+    make_directory(parent, 0o700)
+    stamp = f"{datetime.datetime.now(datetime.UTC):%Y%m%dT%H%M%SZ}"
+    names = itertools.chain([stamp], (f"{stamp}-{number}" for number in itertools.count(2)))
+    path = next(parent / name for name in names if not (parent / name).exists())
+    make_directory(path, 0o700)
+    return path

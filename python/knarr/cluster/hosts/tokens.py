@@ -1,0 +1,135 @@
+"""Bootstrap tokens, which authenticate joining hosts. Each is a Secret kube-system/bootstrap-token-ID, as with
+kubeadm.
+
+Tokens for masters have a special group, so a token for nodes cannot add a master. The server refuses expired tokens.
+They are deleted when the next one is created.
+"""
+
+from __future__ import annotations
+
+import base64
+import datetime
+import re
+import secrets
+import string
+from dataclasses import dataclass
+from typing import Any
+
+from knarr.client.errors import NotFound
+from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.node_settings import duration_seconds
+
+SECRETS = "/api/v1/namespaces/kube-system/secrets"
+SECRET_TYPE = "bootstrap.kubernetes.io/token"
+ON_A_MASTER = "run it on a master that works; see `knarr status`"
+MASTERS = "system:bootstrappers:knarr:masters"
+TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
+LETTERS = string.ascii_lowercase + string.digits
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """expires: None if it does not expire."""
+
+    text: str
+    master: bool
+    expires: datetime.datetime | None
+
+    @property
+    def id(self) -> str:
+        return self.text.partition(".")[0]
+
+    def seconds_left(self) -> float | None:
+        if self.expires is None:
+            return None
+        return (self.expires - datetime.datetime.now(datetime.UTC)).total_seconds()
+
+
+def create(config: Config, master: bool, seconds: float) -> Token:
+    """Create a token that is valid for this time; 0: until it is deleted. Raises Refusal."""
+    for each in listed(config):
+        if (each.seconds_left() or 1) <= 0:
+            delete(config, each.id)
+    id, secret = (("".join(secrets.choice(LETTERS) for _ in range(length))) for length in (6, 16))
+    expires = None
+    data = {
+        "token-id": id,
+        "token-secret": secret,
+        "usage-bootstrap-authentication": "true",
+        "description": "joins masters" if master else "joins nodes",
+    }
+    if seconds:
+        expires = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(seconds=seconds)
+        data["expiration"] = f"{expires:%Y-%m-%dT%H:%M:%SZ}"
+    if master:
+        data["auth-extra-groups"] = MASTERS
+    metadata = {"name": f"bootstrap-token-{id}", "namespace": "kube-system"}
+    body = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": SECRET_TYPE, "stringData": data}
+    with failing_as("cannot create the token", ON_A_MASTER):
+        call(config, "POST", SECRETS, body)
+    return Token(f"{id}.{secret}", master, expires)
+
+
+def listed(config: Config) -> list[Token]:
+    """All tokens, including expired ones. Raises Refusal."""
+    path = f"{SECRETS}?fieldSelector=type%3D{SECRET_TYPE.replace('/', '%2F')}"
+    with failing_as("cannot list the tokens", ON_A_MASTER):
+        items = call(config, "GET", path)["items"]
+    return [found for item in items if (found := read(item)) is not None]
+
+
+def read(secret: dict[str, Any]) -> Token | None:
+    """Parse a Secret as a token; None if it is not one."""
+    try:
+        values = {key: base64.b64decode(value).decode() for key, value in (secret.get("data") or {}).items()}
+        end = values.get("expiration")
+        expires = datetime.datetime.fromisoformat(end) if end else None
+    except ValueError:
+        return None
+    text = f"{values.get('token-id')}.{values.get('token-secret')}"
+    groups = values.get("auth-extra-groups", "").split(",")
+    return Token(text, MASTERS in groups, expires) if TOKEN.fullmatch(text) else None
+
+
+def delete(config: Config, token: str) -> None:
+    """Delete a token, given in full or by its id. Raises Refusal."""
+    id = token.partition(".")[0]
+    if not re.fullmatch(r"[a-z0-9]{6}", id):
+        raise Refusal(f"{token!r} is not a token", "see `knarr token list`")
+    with failing_as(f"cannot delete the token {id}", ON_A_MASTER):
+        try:
+            call(config, "DELETE", f"{SECRETS}/bootstrap-token-{id}")
+        except NotFound:
+            raise Refusal(f"there is no token {id}", "see `knarr token list`") from None
+
+
+def seconds_of(text: str) -> float:
+    """Parse a duration in Go's format: 24h, 1h30m, 90s; 0 for unlimited. Raises Refusal."""
+    seconds = duration_seconds(text)
+    if seconds is None:
+        raise Refusal(
+            f"--ttl {text!r} is not a duration",
+            "use a duration such as 24h or 1h30m, or 0 for a token that never expires",
+        )
+    return seconds
+
+
+def server(config: Config) -> str:
+    """The URL for joining hosts: the load balancer in front of the masters, if there is one."""
+    endpoint = config.control_plane_endpoint
+    return f"https://{endpoint}" if endpoint else config.server_url
+
+
+def ca_hash(config: Config) -> str:
+    """The value for `--ca-hash`."""
+    from knarr.kits.crypto.certificates import key_hash
+
+    return key_hash((config.paths.pki / "ca.crt").read_bytes())
+
+
+def join_command(config: Config, token: Token) -> str:
+    """The command to run on the joining host."""
+    master = " --master" if token.master else ""
+    return f"knarr join --server {server(config)} --token {token.text} --ca-hash {ca_hash(config)}{master}"

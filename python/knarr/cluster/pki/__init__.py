@@ -1,0 +1,1 @@
+"""This host's certificates, keys and kubeconfigs."""

@@ -1,0 +1,124 @@
+"""Finds what is wrong with this host's certificates and keys. It reads only local files, and changes none."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from knarr.cluster.config import Config
+from knarr.cluster.pki import keyring, rotation_state
+from knarr.cluster.pki.authorities import read_certificate, read_key
+from knarr.cluster.pki.repair_hints import JOIN_AGAIN, RENEW, for_file
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.kits.crypto.certificates import authority_of, is_issued_by
+
+NODE_FILES = ("agent", "kubelet", "proxy")
+MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "front-proxy-client", *NODE_FILES)
+
+
+def certificate_problem(config: Config) -> Refusal | None:
+    """What a start cannot mend by itself: a node's certificates and keys, and a master's CA and token key. That
+    includes dates that do not fit the clock."""
+    return _found(_check_master if config.master else _check_node, config)
+
+
+def renewable_problem(config: Config) -> Refusal | None:
+    """What a start or `knarr certs renew` mends on a master whose CA is whole."""
+    return _found(_check_renewable, config) if config.master else None
+
+
+def check_node_files(config: Config) -> None:
+    """Raises Refusal if a node's files are unusable, whatever the clock says. Raises OSError."""
+    pki = config.paths.pki
+    trusted = x509.load_pem_x509_certificates(bundle(pki).encode())
+    for name in NODE_FILES:
+        certificate = _pair(pki, name)
+        if not any(is_issued_by(certificate, each) for each in trusted):
+            raise Refusal(f"{pki / name}.crt is not from a CA in {pki / 'ca.crt'}", JOIN_AGAIN)
+
+
+def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    """A master's CA and its key. Raises Refusal, OSError."""
+    trusted, key = bundle(pki), read_key(pki / "ca.key")
+    try:
+        return authority_of(trusted, key), key
+    except ValueError:
+        raise Refusal(f"{pki / 'ca.key'} is not the key of {pki / 'ca.crt'}", for_file(pki / "ca.key")) from None
+
+
+def check_dates(path: Path, certificate: x509.Certificate, cure: str) -> None:
+    """Raises Refusal if a certificate is not valid now. The files cannot tell whether it or the clock is wrong."""
+    now = datetime.datetime.now(datetime.UTC)
+    if certificate.not_valid_before_utc > now:
+        what = f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M}, but"
+    elif certificate.not_valid_after_utc <= now:
+        what = f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}, and"
+    else:
+        return
+    message = f"the certificate {path} {what} this machine's clock says {now:%Y-%m-%d %H:%M} UTC"
+    raise Refusal(message, f"set the clock if it is wrong; otherwise {cure}")
+
+
+def _found(check: Callable[[Config], None], config: Config) -> Refusal | None:
+    try:
+        check(config)
+    except Refusal as refusal:
+        return refusal
+    except OSError as cause:
+        return refused_by_machine(cause, config.paths.pki)
+    return None
+
+
+def _check_node(config: Config) -> None:
+    check_node_files(config)
+    for path in (config.paths.pki / f"{name}.crt" for name in NODE_FILES):
+        check_dates(path, read_certificate(path), JOIN_AGAIN)
+
+
+def _check_master(config: Config) -> None:
+    pki = config.paths.pki
+    authority, _ = signing_authority(pki)
+    read_key(pki / "sa.key")
+    check_dates(pki / "ca.crt", authority, RENEW)
+
+
+def _check_renewable(config: Config) -> None:
+    pki = config.paths.pki
+    try:
+        read_certificate(pki / "ca.crt")
+        for name in MASTER_FILES:
+            if name != "raft" or (pki / "raft-ca.crt").exists():  # a server of an earlier release may still run
+                _pair(pki, name)
+    except Refusal as refusal:
+        raise Refusal(refusal.message, RENEW) from None
+    for name in ("apiserver", "admin"):
+        check_dates(pki / f"{name}.crt", read_certificate(pki / f"{name}.crt"), RENEW)
+    path = config.paths.admin_kubeconfig
+    if not path.exists() or not path.stat().st_size:
+        raise Refusal(f"{path} is missing or empty", RENEW)
+
+
+def bundle(pki: Path) -> str:
+    """The trusted CAs (PEM). After a rotation, a start writes them again from its state."""
+    if (state := rotation_state.own(pki)) is not None:
+        return keyring.bundle_of(pki, state)
+    read_certificate(pki / "ca.crt")
+    text = (pki / "ca.crt").read_text(errors="replace")
+    try:
+        x509.load_pem_x509_certificates(text.encode())
+    except ValueError:
+        raise Refusal(f"{pki / 'ca.crt'} is damaged", for_file(pki / "ca.crt")) from None
+    return text
+
+
+def _pair(pki: Path, name: str) -> x509.Certificate:
+    """A certificate whose key is there too. Raises Refusal."""
+    path, key = pki / f"{name}.crt", pki / f"{name}.key"
+    certificate = read_certificate(path)
+    if certificate.public_key() != read_key(key).public_key():
+        raise Refusal(f"{key} is not the key of {path}", for_file(key))
+    return certificate

@@ -1,0 +1,237 @@
+"""The cluster's certificates: a CA, which is created at the first start, and the certificates that it signs.
+
+A master has the CA's key and signs its own certificates. A node does not have the key. Here it only checks the
+certificates that it got when it joined; it asks a master to renew them (join.py).
+
+The certificates for the Raft port (raft_ca.py) and for aggregated API servers have CAs of their own. Each master
+derives their keys from the key of the cluster's CA, so they are never stored or sent.
+
+Keys are ECDSA P-256, and files with keys have mode 0600. A certificate is replaced if it is missing, lacks a
+required name, was signed by another CA, or has only a third of its lifetime left. The CA and the key that signs
+ServiceAccount tokens change only in a rotation (keyring.py), during which `ca.crt` and `sa.pub` have two entries. The
+subjects are those of Kubernetes' "PKI certificates and requirements", and also name the host.
+"""
+
+from __future__ import annotations
+
+import datetime
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.x509.oid import NameOID
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.pki import credentials, keyring, kubeconfig, raft_ca
+from knarr.cluster.pki.authorities import AUTHORITY_DAYS, FRONT_PROXY, RAFT, extended
+from knarr.cluster.pki.authorities import read_certificate as read_certificate
+from knarr.cluster.pki.authorities import read_key as read_key
+from knarr.cluster.pki.authorities import self_signed as self_signed
+from knarr.cluster.pki.repair_hints import RENEW, for_file
+from knarr.cluster.refusal import Refusal
+from knarr.kits.crypto.certificates import (
+    CLOCK_SKEW,
+    LEAF_DAYS,
+    Leaf,
+    general_names,
+    host_of,
+    is_issued_by,
+    make_key,
+    pem_of,
+    pem_of_key,
+    pem_of_public_key,
+    sign,
+)
+from knarr.kits.system.paths import make_directory
+
+JOINED = "joined"  # a master's file with the `host` of its certificates
+# What programs outside of knarr verify, which may know only an earlier CA.
+WITH_CHAIN = ("apiserver", "kubelet", "kubelet-client")
+# Entries of a data directory that are written only after the CA and the token key.
+SIGNS_OF_A_CLUSTER = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
+
+
+def leaves(config: Config) -> list[Leaf]:
+    """The certificates of a master that the cluster's CA signs."""
+    serving = (
+        "localhost",
+        "kubernetes",
+        "kubernetes.default",
+        "kubernetes.default.svc",
+        "kubernetes.default.svc.cluster.local",  # the issuer of tokens, whatever the domain
+        f"kubernetes.default.svc.{config.cluster_domain}",
+        config.node_name,
+        config.node_ip,
+        "127.0.0.1",
+        config.service_address(1),
+        *config.tls_san,
+        *([config.control_plane_endpoint.rpartition(":")[0]] if config.control_plane_endpoint else []),
+    )
+    of_host = [
+        Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
+        Leaf("admin", "kubernetes-admin", "system:masters"),
+        Leaf("controllers", "system:kube-controller-manager"),
+        Leaf("proxy", "system:kube-proxy"),
+        Leaf("agent", f"system:node:{config.node_name}", "system:nodes"),
+        Leaf("kubelet", f"system:node:{config.node_name}", "system:nodes", (config.node_name, config.node_ip)),
+    ]
+    return [
+        Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
+        *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
+        *(replace(leaf, host=own_host(config)) for leaf in of_host),
+    ]
+
+
+def own_host(config: Config) -> str:
+    """The `host` of a master's certificates; "" if it has none under its present name."""
+    path = config.paths.pki / JOINED
+    host = path.read_text(errors="replace") if path.exists() else ""
+    name, _, joined = host.rpartition(":")
+    return host if name == config.node_name and joined.isdecimal() else ""
+
+
+def member_leaf(config: Config, file: str) -> Leaf:
+    """A master's certificate for the Raft port."""
+    return Leaf(file, f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True)
+
+
+def ensure(config: Config, anew: bool = False) -> None:
+    """Create or replace missing and outdated certificates, keys and kubeconfigs. Idempotent, unless the renewal of a
+    master's certificates is requested."""
+    folder = config.paths.pki
+    make_directory(folder, 0o700)
+    rotation = keyring.apply(folder, config.master)
+    if not config.master:
+        credentials.check_node_files(config)
+        if rotation is not None:
+            keyring.attach_chain(folder / "kubelet.crt", rotation)
+        kubeconfig.write_all(config)
+        return
+    is_new = not (folder / "ca.crt").exists()
+    authority, authority_key = ensure_authority(folder)
+    ensure_token_key(folder)
+    if is_new and not config.store:
+        raft_ca.require(config)
+    if not raft_ca.is_migrating(config):
+        raft_ca.remove_legacy_certificate(config)
+    if not own_host(config):  # a master that did not join is the first, was restored, or was renamed
+        write_private(folder / JOINED, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
+    for leaf in leaves(config):
+        ensure_leaf(folder, leaf, authority, authority_key, anew)
+    for name in WITH_CHAIN if rotation else ():
+        keyring.attach_chain(folder / f"{name}.crt", rotation)
+    raft_authority, raft_key = RAFT.ensure(
+        folder, authority, authority_key, rotation.raft_authorities if rotation else ()
+    )
+    ensure_leaf(folder, member_leaf(config, raft_ca.CERTIFICATE), raft_authority, raft_key, anew)
+    ensure_front_proxy(folder, authority, authority_key, anew, rotation.front_proxy_authorities if rotation else ())
+    kubeconfig.write_all(config)
+
+
+def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    certificate, key = folder / "ca.crt", folder / "ca.key"
+    if certificate.exists() or key.exists():
+        found, found_key = credentials.signing_authority(folder)
+        credentials.check_dates(certificate, found, RENEW)
+        return found, found_key
+    refuse_beginning_anew(folder, certificate)
+    made_key = make_key()
+    now = datetime.datetime.now(datetime.UTC)
+    made = self_signed("kubernetes", made_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
+    write_private(key, pem_of_key(made_key))
+    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
+    return made, made_key
+
+
+def extend_authority(folder: Path) -> None:
+    """Make a master's CA valid at the present time, as after a first start with a wrong clock. Raises Refusal."""
+    authority, key = credentials.signing_authority(folder)
+    if (longer := extended(authority, key)) != authority:
+        trusted = x509.load_pem_x509_certificates(credentials.bundle(folder).encode())
+        text = "".join(pem_of(longer if each == authority else each) for each in trusted)
+        write_private(folder / "ca.crt", text.encode())
+
+
+def ensure_front_proxy(
+    folder: Path,
+    authority: x509.Certificate,
+    authority_key: ec.EllipticCurvePrivateKey,
+    anew: bool = False,
+    also_trusted: Sequence[str] = (),
+) -> None:
+    """The certificate with which a master tells aggregated API servers who the user is. The cluster's CA must not sign
+    it: whoever may get a client certificate could then claim to be anybody."""
+    issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
+    ensure_leaf(folder, Leaf("front-proxy-client", "front-proxy-client"), issuer, key, anew)
+
+
+def refuse_beginning_anew(folder: Path, missing: Path) -> None:
+    """If this host had a cluster, a new CA would invalidate everything that was issued. Raises Refusal."""
+    if any((folder.parent / name).exists() for name in SIGNS_OF_A_CLUSTER):
+        raise Refusal(f"{missing} is missing", for_file(missing))
+
+
+def ensure_token_key(folder: Path) -> None:
+    """The key pair that signs and verifies ServiceAccount tokens."""
+    private, public = folder / "sa.key", folder / "sa.pub"
+    if private.exists():
+        key = read_key(private)
+    else:
+        refuse_beginning_anew(folder, private)
+        key = make_key()
+        write_private(private, pem_of_key(key))
+    text = pem_of_public_key(key).encode()
+    if not public.exists() or text not in public.read_bytes():
+        write_private(public, text)
+
+
+def ensure_leaf(
+    folder: Path,
+    leaf: Leaf,
+    authority: x509.Certificate,
+    authority_key: ec.EllipticCurvePrivateKey,
+    anew: bool = False,
+) -> None:
+    certificate, key = folder / f"{leaf.file}.crt", folder / f"{leaf.file}.key"
+    if certificate.exists() and key.exists() and not anew:
+        try:
+            if fits(read_certificate(certificate), read_key(key), leaf, authority):
+                return
+        except Refusal:
+            pass  # a damaged certificate is treated like a missing one, because nothing depends on it
+    made_key = make_key()
+    made = sign(leaf, made_key.public_key(), authority, authority_key)
+    # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
+    write_private(key, pem_of_key(made_key, sec1=leaf.file == "admin"))
+    write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
+
+
+def fits(
+    certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, leaf: Leaf, authority: x509.Certificate
+) -> bool:
+    """Whether a certificate still matches `leaf`, this key and this CA, and has more than a third of its lifetime
+    left."""
+    now = datetime.datetime.now(datetime.UTC)
+    if certificate.public_key() != key.public_key():
+        return False
+    if certificate.not_valid_before_utc > now:  # it was created while the clock was wrong
+        return False
+    if certificate.not_valid_after_utc - now < datetime.timedelta(days=LEAF_DAYS) / 3:
+        return False
+    if not is_issued_by(certificate, authority) or host_of(certificate) != leaf.host:
+        return False
+    if [a.value for a in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)] != [leaf.common_name]:
+        return False
+    return not leaf.names or has_names(certificate, leaf.names)
+
+
+def has_names(certificate: x509.Certificate, names: tuple[str, ...]) -> bool:
+    try:
+        extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    except x509.ExtensionNotFound:
+        return False
+    return set(general_names(names)) <= set(extension.value)

@@ -1,0 +1,56 @@
+"""This host's file with the keys of encrypted Secrets, and its check before a start."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from knarr.cluster.api import masters
+from knarr.cluster.config import Config
+from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
+from knarr.cluster.refusal import Refusal
+from knarr.files import encryption_file
+from knarr.files.encryption_file import KeyFile
+from knarr.files.kube_file import KubeFileError
+
+
+def key_file(config: Config) -> KeyFile:
+    return KeyFile(config.paths.pki, config.encryption_provider_config)
+
+
+@contextmanager
+def reporting_file_errors(hint: str = encryption_file.HINT) -> Iterator[None]:
+    try:
+        yield
+    except KubeFileError as cause:
+        raise Refusal(str(cause), hint) from None
+
+
+def check_key_file(config: Config) -> None:
+    """Report a missing, malformed or wrong key file before anything is changed. Raises Refusal."""
+    if not config.master:
+        if config.encryption_provider_config is not None:
+            raise Refusal("--encryption-provider-config is for masters", "leave it out")
+        return
+    file = key_file(config)
+    can_join = file.path.parent == config.paths.pki and len(masters.known(config)) > 1
+    with reporting_file_errors(
+        f"copy it from another master, or {JOIN_AS_MASTER}" if can_join else encryption_file.HINT
+    ):
+        file.load()
+    check_directory(config)
+
+
+def key_file_problem(config: Config) -> Refusal | None:
+    try:
+        check_key_file(config)
+    except Refusal as refusal:
+        return refusal
+    return None
+
+
+def check_directory(config: Config) -> None:
+    """The directory is never created, because it may be a mount that is absent. Raises Refusal."""
+    directory = key_file(config).path.parent
+    if directory != config.paths.pki and not directory.is_dir():
+        raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")

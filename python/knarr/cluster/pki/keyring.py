@@ -1,0 +1,259 @@
+"""The cryptography of a key rotation: makes its stages, and brings a host's keys and CA files in line with one.
+
+Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new one's key, and
+servers show that certificate behind their own. So a client that read the old CA once, as client-go does, still trusts
+them. Nothing leads from the new CA to the old one.
+"""
+
+from __future__ import annotations
+
+import base64
+import datetime
+import json
+import os
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, InvalidTag
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+from cryptography.hazmat.primitives.serialization import load_pem_private_key, load_pem_public_key
+
+from knarr.cluster.config import write_private
+from knarr.cluster.pki import authorities
+from knarr.cluster.pki.authorities import read_key
+from knarr.cluster.pki.rotation_state import (
+    CA,
+    FILE,
+    RETIRED,
+    SERVICE_ACCOUNT,
+    SIGNING,
+    STAGES,
+    TRUSTED,
+    Rotation,
+    own,
+    parsed,
+)
+from knarr.kits.crypto.certificates import (
+    CLOCK_SKEW,
+    authority_of,
+    certificate_of,
+    is_issued_by,
+    make_key,
+    pem_of,
+    pem_of_key,
+    pem_of_public_key,
+)
+from knarr.kits.crypto.pem import blocks
+
+CHAIN_MAX = 4  # rotations that a client of the first CA survives; rustls follows at most six intermediates
+SEAL_LABEL = b"knarr rotation seal 1"
+SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # so that the signature cannot pass for that of a certificate
+NONCE_BYTES = 12
+ECDSA = ec.ECDSA(hashes.SHA256())
+
+
+class Missed(Exception):
+    """The cluster has replaced a key without this master."""
+
+
+def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rotation:
+    """A new rotation of a master's present keys. Raises Refusal."""
+    old_key, secrets = read_key(pki / "ca.key"), {}
+    bundle = (pki / "ca.crt").read_text()
+    if before is not None:  # this master may not have followed its last stage yet
+        bundle = without_retired(bundle, before)
+    state = Rotation(
+        serial=_serial_after(before),
+        stage=TRUSTED,
+        started=int(time.time()),
+        keys=list(keys),
+        authorities=blocks(bundle),
+        token_keys=[pem_of_public_key(read_key(pki / "sa.key"))],
+        raft_authorities=[],
+        front_proxy_authorities=[],
+        chain=before.chain if before else [],
+        retired=before.retired if before else [],
+        sealed="",
+    )
+    if SERVICE_ACCOUNT in keys:
+        secrets["sa.key"] = make_key()
+        state = replace(state, token_keys=[*state.token_keys, pem_of_public_key(secrets["sa.key"])])
+    if CA in keys:
+        secrets["ca.key"] = make_key()
+        state = _with_new_authority(state, authority_of(bundle, old_key), old_key, secrets["ca.key"])
+    plain = json.dumps({name: pem_of_key(key).decode() for name, key in secrets.items()}).encode()
+    nonce = os.urandom(NONCE_BYTES)
+    return replace(state, sealed=base64.b64encode(nonce + _cipher(old_key).encrypt(nonce, plain, None)).decode())
+
+
+def _with_new_authority(
+    state: Rotation, old: x509.Certificate, old_key: ec.EllipticCurvePrivateKey, key: ec.EllipticCurvePrivateKey
+) -> Rotation:
+    now = datetime.datetime.now(datetime.UTC)
+    name, start = f"kubernetes@{state.serial}", now - CLOCK_SKEW  # verifiers tell the CAs of a chain by their names
+    new = authorities.self_signed(name, key, start, now + datetime.timedelta(days=authorities.AUTHORITY_DAYS))
+    link = authorities.signed_authority(name, key, start, old.not_valid_after_utc, old.subject, old_key)
+    links = [each for each in state.chain if certificate_of(each).not_valid_after_utc > now]
+    pairs = ((old, old_key), (new, key))
+    return replace(
+        state,
+        authorities=[*state.authorities, pem_of(new)],
+        raft_authorities=[pem_of(authorities.RAFT.certificate(*pair)) for pair in pairs],
+        front_proxy_authorities=[pem_of(authorities.FRONT_PROXY.certificate(*pair)) for pair in pairs],
+        chain=[pem_of(link), *links][:CHAIN_MAX],
+    )
+
+
+def next_stage(state: Rotation) -> Rotation:
+    """The stage after one that is not the last."""
+    stage = STAGES[STAGES.index(state.stage) + 1]
+
+    def listed(key: str, before: list[str]) -> list[str]:
+        if key not in state.keys or stage not in (SIGNING, RETIRED):
+            return before
+        return [before[-1], *before[:-1]] if stage == SIGNING else before[:1]
+
+    is_retiring = stage == RETIRED and CA in state.keys
+    return replace(
+        state,
+        serial=_serial_after(state),
+        stage=stage,
+        authorities=listed(CA, state.authorities),
+        raft_authorities=listed(CA, state.raft_authorities),
+        front_proxy_authorities=listed(CA, state.front_proxy_authorities),
+        token_keys=listed(SERVICE_ACCOUNT, state.token_keys),
+        retired=[*state.authorities[1:], *state.front_proxy_authorities[1:]] if is_retiring else state.retired,
+        sealed="" if stage == RETIRED else state.sealed,
+    )
+
+
+def _serial_after(state: Rotation | None) -> int:
+    """From the clock, because hosts remember a later serial than a restored snapshot."""
+    return max(int(time.time()), state.serial + 1 if state else 0)
+
+
+def _cipher(authority_key: ec.EllipticCurvePrivateKey) -> AESGCM:
+    return AESGCM(authorities.derived_bytes(authority_key, SEAL_LABEL, 32))
+
+
+def signed(pki: Path, state: Rotation) -> str:
+    """The document for a state. Raises Refusal."""
+    text = json.dumps(asdict(state))
+    signature = read_key(pki / "ca.key").sign(SIGNATURE_PREFIX + text.encode(), ECDSA)
+    return json.dumps({"state": text, "signature": base64.b64encode(signature).decode()})
+
+
+def verified(pki: Path, document: str) -> Rotation:
+    """The state in a document that a CA of this host, or a successor of one, has signed. Raises ValueError."""
+    state, fields = parsed(document), json.loads(document)
+    with suppress(KeyError, TypeError, AttributeError):
+        trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
+        for link in map(certificate_of, reversed(state.chain)):
+            trusted += [link] if any(is_issued_by(link, each) for each in trusted) else []
+        signature, message = base64.b64decode(fields["signature"]), SIGNATURE_PREFIX + fields["state"].encode()
+        for key in (each.public_key() for each in trusted):
+            with suppress(InvalidSignature):
+                if isinstance(key, ec.EllipticCurvePublicKey):
+                    key.verify(signature, message, ECDSA)
+                    return state
+    raise ValueError("the cluster's CA has not signed it")
+
+
+def adopt(pki: Path, document: str, is_master: bool) -> None:
+    """Make a document this host's copy, unless that is as new. Raises ValueError if it is not to be followed, Missed,
+    OSError."""
+    state, before = verified(pki, document), own(pki)
+    if before is not None and before.serial >= state.serial:
+        return
+    if is_master and (lacking := _unlisted(pki, state)):
+        is_behind = {"ca.key": (state.authorities, "ca.crt"), "sa.key": (state.token_keys, "sa.pub")}
+        listed, file = is_behind[lacking[0]]
+        if listed[0] not in blocks((pki / file).read_text()):
+            raise Missed(f"the cluster has replaced {lacking[0]} while this master was away")
+        raise ValueError(f"it is older than {pki / lacking[0]}")
+    write_private(pki / FILE, document.encode())
+
+
+def _public_keys(state: Rotation) -> dict[str, list[object]]:
+    """By the file of the private key."""
+    return {
+        "sa.key": [load_pem_public_key(each.encode()) for each in state.token_keys],
+        "ca.key": [certificate_of(each).public_key() for each in state.authorities],  # last: it opens the seal
+    }
+
+
+def _unlisted(pki: Path, state: Rotation) -> list[str]:
+    """The files of a master whose keys a state does not know."""
+    return [file for file, listed in _public_keys(state).items() if read_key(pki / file).public_key() not in listed]
+
+
+def apply(pki: Path, is_master: bool) -> Rotation | None:
+    """Write the CAs and keys of this host's copy of the state, and return it. Each write leaves usable files. Raises
+    Refusal, OSError."""
+    state = own(pki)
+    if state is None:
+        return None
+    if is_master and not all((pki / file).exists() for file in ("ca.key", "sa.key")):
+        return None  # the caller reports that
+    if is_master and _unlisted(pki, state):
+        return None  # somebody has put other keys there
+    write_changed(pki / "ca.crt", bundle_of(pki, state))
+    if is_master:
+        write_changed(pki / "sa.pub", "".join(state.token_keys))
+        unsealed = _unsealed(read_key(pki / "ca.key"), state)
+        for file, listed in _public_keys(state).items():
+            if file in unsealed and load_pem_private_key(unsealed[file].encode(), None).public_key() == listed[0]:
+                write_changed(pki / file, unsealed[file])
+    return state
+
+
+def bundle_of(pki: Path, state: Rotation) -> str:
+    """The CAs of a state (PEM). One whose dates this host has extended stays as it is."""
+    present = []
+    with suppress(FileNotFoundError, ValueError):
+        present = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
+
+    def kept(block: str) -> str:
+        listed = certificate_of(block)
+        longer = (each for each in present if authorities.covers(each, listed) and not authorities.covers(listed, each))
+        return next(map(pem_of, longer), block)
+
+    return "".join(map(kept, state.authorities))
+
+
+def _unsealed(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
+    """The new private keys by file. Empty once the CA's key is the new one."""
+    sealed = base64.b64decode(state.sealed)
+    with suppress(InvalidTag):
+        if sealed:
+            return dict(json.loads(_cipher(authority_key).decrypt(sealed[:NONCE_BYTES], sealed[NONCE_BYTES:], None)))
+    return {}
+
+
+def attach_chain(path: Path, state: Rotation | None) -> None:
+    """Put the certificates behind the one in a file that lead from its CA back to the earlier ones."""
+    leaf, chain = blocks(path.read_text())[0], state.chain if state else []
+    issuer = certificate_of(leaf).issuer
+    start = next((at for at, link in enumerate(chain) if certificate_of(link).subject == issuer), len(chain))
+    write_changed(path, "".join((leaf, *chain[start:])))
+
+
+def without_retired(bundle: str, state: Rotation) -> str:
+    """A bundle of CAs without the retired ones, of which each master has made a certificate of its own."""
+    retired = [certificate_of(each).public_key() for each in state.retired]
+    for block in blocks(bundle):
+        with suppress(ValueError):
+            if certificate_of(block).public_key() in retired:
+                bundle = bundle.replace(block, "").replace(block.rstrip(), "")
+    return bundle
+
+
+def write_changed(path: Path, text: str) -> None:
+    if not path.exists() or path.read_bytes() != text.encode():
+        write_private(path, text.encode())

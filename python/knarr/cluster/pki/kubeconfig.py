@@ -1,0 +1,84 @@
+"""Kubeconfigs: for the roles of this host, for its administrator, and for use elsewhere."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+
+from knarr.cluster.api.masters import known
+from knarr.cluster.config import Config, bracketed, write_private
+from knarr.cluster.refusal import Refusal
+
+
+def write_all(config: Config) -> None:
+    """Update all kubeconfigs of this host. Raises Refusal, OSError."""
+    # parts that must survive the loss of any master use this host's forwarder
+    for role in ("agent", "proxy"):
+        write_role(config, role, forwarder(config))
+    if not config.master:
+        return
+    write_role(config, "controllers", f"server: {config.server_url}")
+    write_admin(config)
+    if config.kubeconfig:
+        elsewhere = config.control_plane_endpoint
+        write(config, Path(config.kubeconfig), f"server: {f'https://{elsewhere}' if elsewhere else config.server_url}")
+
+
+def write_admin(config: Config) -> None:
+    """The administrator's kubeconfig on this host. With a single master it contains that master's address, otherwise
+    this host's forwarder."""
+    several = len(known(config)) > 1
+    write(config, config.paths.admin_kubeconfig, forwarder(config) if several else f"server: {config.server_url}")
+
+
+def forwarder(config: Config) -> str:
+    """The `cluster` lines for a connection through this host's forwarder. All masters have 127.0.0.1 and localhost in
+    their certificates."""
+    server = f"server: https://{bracketed(config.forwarder_host)}:{config.forwarder_port}"
+    return server if config.forwarder_host == "127.0.0.1" else f"{server}\n    tls-server-name: localhost"
+
+
+def write_role(config: Config, role: str, server: str) -> None:
+    """A kubeconfig that refers to certificate files, so that renewed ones are used."""
+    files = f"client-certificate: pki/{role}.crt\n    client-key: pki/{role}.key"
+    write_text(config.paths.kubeconfig(role), text(server, "certificate-authority: pki/ca.crt", role, files))
+
+
+def write(config: Config, path: Path, server: str) -> None:
+    """The administrator's kubeconfig with embedded certificates, so that it can be copied alone."""
+
+    def embedded(name: str) -> str:
+        return base64.b64encode((config.paths.pki / name).read_bytes()).decode()
+
+    authority = f"certificate-authority-data: {embedded('ca.crt')}"
+    own = f"client-certificate-data: {embedded('admin.crt')}\n    client-key-data: {embedded('admin.key')}"
+    write_text(path, text(server, authority, "kubernetes-admin", own))
+
+
+def text(server: str, authority: str, user: str, own: str) -> bytes:
+    return f"""apiVersion: v1
+kind: Config
+clusters:
+- name: knarr
+  cluster:
+    {server}
+    {authority}
+users:
+- name: {user}
+  user:
+    {own}
+contexts:
+- name: knarr
+  context:
+    cluster: knarr
+    user: {user}
+current-context: knarr
+""".encode()
+
+
+def write_text(path: Path, content: bytes) -> None:
+    try:
+        if not path.exists() or path.read_bytes() != content:
+            write_private(path, content)
+    except OSError as cause:
+        raise Refusal(f"{path} cannot be written: {cause.strerror}", "name another file with --kubeconfig") from None

@@ -1,0 +1,188 @@
+"""Creates everything that must exist before a role starts: the data directory, certificates, kubeconfigs.
+
+A short-lived child process checks and creates the certificates, so that long-lived processes do not have to load the
+libraries for that.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import pwd
+import re
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from knarr.cluster.api import masters
+from knarr.cluster.child import in_child
+from knarr.cluster.config import Config, bracketed, remembered, write_private
+from knarr.cluster.paths import Paths
+from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.system.paths import make_directory
+
+RENEWAL_CHECK_SECONDS = 24 * 3600
+LOCK_SECONDS_MAX = 300.0
+STAMP = "checked.json"
+STAMP_VERSION = 3  # raise it when a release needs other certificates, so that the check of an older one does not count
+CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
+KEPT_VOLUMES = ("volumes", "volume-records")  # what `knarr leave` keeps; see agent/local_volumes.py
+LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
+# what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
+FIRST_FILES = re.compile(
+    r"pki|run|store|replaced|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
+)
+
+
+def prepare(config: Config) -> None:
+    """Create the data directory and everything that the roles need in it. Raises Refusal, and then removes what it has
+    created for a new cluster."""
+    paths = config.paths
+    there = paths.data_dir.exists()
+    make_data_dir(paths)
+    fresh = not any(paths.data_dir.iterdir())
+    try:
+        with alone(paths.data_dir):
+            forget_previous_address(config)
+            in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
+            config.save()
+    except BaseException as cause:  # an interrupt too
+        if fresh:
+            undo(paths, there)
+        if isinstance(cause, OSError):
+            raise refused_by_machine(cause, paths.data_dir) from None
+        raise
+
+
+def forget_previous_address(config: Config) -> None:
+    """A single master with a new address must not take its old one for a second master."""
+    saved = remembered(config.data_dir)
+    if config.master and saved and saved["node_ip"] != config.node_ip:
+        previous = f"{bracketed(saved['node_ip'])}:{saved.get('port')}"
+        if masters.known(config) == [previous]:
+            config.paths.masters.unlink()
+
+
+@contextmanager
+def alone(directory: Path) -> Iterator[None]:
+    """If two start at once, they create the files one after the other."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+
+    def pending() -> str:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return "another process holds it"
+        return ""
+
+    try:
+        wait_until(f"the lock of {directory}", pending, Deadline(LOCK_SECONDS_MAX), "find that process with `lslocks`")
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def undo(paths: Paths, there: bool) -> None:
+    """Remove a partly created cluster. there: whether the (empty) directory existed before."""
+    for path in paths.data_dir.iterdir() if there else (paths.data_dir,):
+        if path.is_dir():
+            shutil.rmtree(path, ignore_errors=True)
+        else:
+            path.unlink(missing_ok=True)
+
+
+def make_data_dir(paths: Paths) -> None:
+    directory = paths.data_dir
+    another = "name another directory with --data-dir"
+    try:
+        make_directory(directory, 0o700)
+        entries = [entry.name for entry in directory.iterdir()]
+    except (FileExistsError, NotADirectoryError):
+        raise Refusal(f"{directory} is not a directory", another) from None
+    except PermissionError as cause:
+        raise Refusal(f"{directory} cannot be used by this user: {cause.strerror}", another) from None
+    except OSError as cause:
+        raise Refusal(f"{directory} cannot be created: {cause.strerror}", another) from None
+    owner = directory.stat().st_uid
+    if owner != os.geteuid() and (entries or os.geteuid() != 0):
+        raise Refusal(f"{directory} belongs to {user_name(owner)}", f"run as that user, or {another}")
+    if not os.access(directory, os.W_OK | os.X_OK):
+        raise Refusal(f"{directory} cannot be written by this user", another)
+    if not may_hold_cluster(paths, entries):
+        raise Refusal(
+            f"{directory} is not empty and holds no cluster", "name an empty or new directory with --data-dir"
+        )
+    os.chmod(directory, 0o700)
+
+
+def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
+    """Whether a directory with these entries is empty or knarr's. `knarr reset` deletes all that is in it, and many
+    other directories have a `pki` or a `config.json` too."""
+    names = [name for name in entries if name != LOST_AND_FOUND]
+    if (paths.data_dir / KEPT_VOLUMES[1]).is_dir():
+        names = [name for name in names if name not in KEPT_VOLUMES]
+    if not names or remembered(str(paths.data_dir)) or has_only_kept_volumes(paths.data_dir):
+        return True
+    lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
+    return paths.pki.exists() and (lost_its_settings or all(map(FIRST_FILES.fullmatch, names)))
+
+
+def has_only_kept_volumes(directory: Path) -> bool:
+    """Whether this directory is what `knarr leave` has kept, perhaps with the first files of a join that failed."""
+    try:
+        names = {entry.name for entry in directory.iterdir()}
+    except OSError:
+        return False
+    others = names - {*KEPT_VOLUMES, LOST_AND_FOUND}
+    is_a_host = bool(names & {"store", "config.json", "config.copy"})
+    return KEPT_VOLUMES[1] in names and not is_a_host and all(map(FIRST_FILES.fullmatch, others))
+
+
+def user_name(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return f"user {uid}"
+
+
+def certificates_current(config: Config) -> bool:
+    """Whether the certificates were checked for these settings within the last day, and no file has changed since."""
+    try:
+        stamp = json.loads((config.paths.pki / STAMP).read_bytes())
+        age = time.time() - stamp["at"]
+        same = stamp["version"] == STAMP_VERSION and stamp["for"] == repr(config)
+        return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == digests(config))
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
+def digests(config: Config) -> dict[str, str]:
+    """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
+    import hashlib  # in the child only, because it loads OpenSSL
+
+    paths = [path for path in sorted(config.paths.pki.iterdir()) if path.suffix in CHECKED_SUFFIXES]
+    return {str(path): hashlib.sha256(path.read_bytes()).hexdigest() for path in [*paths, *kubeconfigs(config)]}
+
+
+def kubeconfigs(config: Config) -> list[Path]:
+    if not config.master:
+        return [config.paths.kubeconfig(role) for role in ("agent", "proxy")]
+    roles = ("controllers", "agent", "proxy")
+    paths = [config.paths.admin_kubeconfig, *(config.paths.kubeconfig(role) for role in roles)]
+    return [*paths, *([Path(config.kubeconfig)] if config.kubeconfig else [])]
+
+
+def ensure_certificates(config: Config) -> None:
+    """Check the certificates, and create what is missing. Raises Refusal, OSError."""
+    if certificates_current(config):
+        return
+    from knarr.cluster.pki import host_certificates
+
+    host_certificates.ensure(config)
+    stamp = {"version": STAMP_VERSION, "for": repr(config), "at": time.time(), "files": digests(config)}
+    write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())

@@ -1,0 +1,40 @@
+"""The hints for lost or rejected certificates and keys. None of them deletes data."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from knarr.cluster.api import masters
+from knarr.cluster.config import load, remembered
+from knarr.cluster.paths import Paths
+
+JOIN_AGAIN = (
+    "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
+    " volumes stay"
+)
+JOIN_AS_MASTER = (
+    "run `knarr join --master`, with the command that `knarr token create --master --print-join-command` prints on a"
+    " working master; volumes stay"
+)
+RENEW = "run `knarr certs renew`"
+RESTORE = (
+    "restore it from a copy. Every backup has the keys too: run `knarr down`, then `knarr snapshot restore FILE`,"
+    " which also takes the cluster's objects back to that backup; volumes stay"
+)
+CLUSTER_KEYS = ("ca.crt", "ca.key", "sa.key")
+
+
+def for_file(path: Path) -> str:
+    """For a missing or damaged file in `pki`."""
+    paths = Paths(path.parent.parent)
+    if not remembered(str(paths.data_dir)):
+        was_node = paths.kubeconfig("agent").exists() and not paths.kubeconfig("controllers").exists()
+        return JOIN_AGAIN if was_node else RESTORE
+    config = load(str(paths.data_dir))
+    if not config.master:
+        return JOIN_AGAIN
+    if path.name not in CLUSTER_KEYS:
+        return RENEW
+    if len(masters.known(config)) > 1:
+        return f"restore it from another master, or {JOIN_AS_MASTER}"
+    return RESTORE

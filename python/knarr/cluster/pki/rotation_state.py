@@ -1,0 +1,95 @@
+"""The state of a key rotation: which CAs and token keys are trusted, and which of them sign (docs/keys.md).
+
+               rotate                                              retire
+    (none or retired) --> trusted ----------> signing ----------> renewed ----------> retired
+                          all trust the       masters sign with   nodes and pods get  the old keys
+                          new keys too        the new keys        new credentials     are rejected
+
+The state is one signed document in the Secret kube-system/knarr-keys. A stage begins with one write, and only when all
+hosts have followed the one before. Each host copies the document to its `pki`, and derives its files from that copy
+(keyring.py), so it finishes after a crash without the cluster. This module loads no cryptography.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+from knarr.kits.crypto.pem import key_id
+
+NAMESPACE, SECRET, FIELD = "kube-system", "knarr-keys", "rotation"
+FILE: Final = "rotation.state"
+ANNOTATION: Final = "knarr.dev/keys"  # of a Node: the serial of the state that its host has followed
+CA, SERVICE_ACCOUNT = KEYS = ("ca", "service-account")
+TRUSTED, SIGNING, RENEWED, RETIRED = STAGES = ("trusted", "signing", "renewed", "retired")
+
+
+@dataclass(frozen=True, slots=True)
+class Rotation:
+    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs.
+
+    serial: grows with each stage. started: seconds since the epoch. keys: those of KEYS that are replaced.
+    raft_authorities, front_proxy_authorities: in the order of `authorities`; empty if there is only the signer's.
+    chain: each CA, signed by its predecessor, the newest first. retired: CAs that other servers must forget.
+    sealed: the new private keys, encrypted under the old key of the CA.
+    """
+
+    serial: int
+    stage: str
+    started: int
+    keys: list[str]
+    authorities: list[str]
+    token_keys: list[str]
+    raft_authorities: list[str]
+    front_proxy_authorities: list[str]
+    chain: list[str]
+    retired: list[str]
+    sealed: str
+
+    @property
+    def old_token_keys(self) -> list[str]:
+        """The ids of the keys whose tokens are due for replacement."""
+        return [key_id(key) for key in self.token_keys[1:]] if self.stage == RENEWED else []
+
+
+def parsed(document: str) -> Rotation:
+    """The state in a document, whether its signature is valid or not. Raises ValueError."""
+    try:
+        fields = json.loads(json.loads(document)["state"])
+        return Rotation(**{name: fields[name] for name in Rotation.__slots__})
+    except (KeyError, TypeError, json.JSONDecodeError):
+        raise ValueError("it is not the state of a rotation") from None
+
+
+def value_in(secret: Mapping[str, Any] | None, key: str) -> str:
+    """One value of the Secret; "" if it has none."""
+    return base64.b64decode(((secret or {}).get("data") or {}).get(key) or "").decode(errors="replace")
+
+
+def document_in(secret: Mapping[str, Any] | None) -> str:
+    return value_in(secret, FIELD)
+
+
+def own_document(pki: Path) -> str:
+    """This host's copy; "" if it has none, or a damaged one, which the cluster's then replaces."""
+    try:
+        document = (pki / FILE).read_text()
+        parsed(document)
+    except (FileNotFoundError, ValueError):
+        return ""
+    return document
+
+
+def own(pki: Path) -> Rotation | None:
+    document = own_document(pki)
+    return parsed(document) if document else None
+
+
+def is_switching(pki: Path) -> bool:
+    """Whether other masters may have other private keys than this one, which can be one stage behind them."""
+    state = own(pki)
+    return state is not None and state.stage in (TRUSTED, SIGNING)

@@ -1,0 +1,197 @@
+"""A running master's place in its group: keeps the record current, and stops the server when it must not serve."""
+
+from __future__ import annotations
+
+import dataclasses
+import logging
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from knarr.cluster import store_guard
+from knarr.cluster.api import group_record, masters, peers
+from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver import ApiServer
+
+RECORD_SECONDS = 1.0
+ASK_SECONDS = 5.0
+GROUP = "/knarr/v1/group"
+log = logging.getLogger(__name__)
+
+
+class GroupWatch:
+    """Create it before the server listens. It sets `stop` when the server has to end. Raises OSError."""
+
+    def __init__(self, config: Config, server: ApiServer, stop: threading.Event) -> None:
+        self._config, self._server, self._stop = config, server, stop
+        self._lock = threading.Lock()
+        self._refusal: Refusal | None = None
+        self._threads = [
+            threading.Thread(target=self._repeat, args=(self._keep_record, RECORD_SECONDS), name="knarr-record"),
+            threading.Thread(
+                target=self._repeat, args=(self._ask_masters, ASK_SECONDS), name="knarr-masters", daemon=True
+            ),
+        ]
+        known, cluster = group_record.read(config), server.store.members()[0]
+        record = known if known is not None and known.group.id == cluster else Record(Group(cluster))
+        member = server.store.standing()["member"]
+        self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
+        self._saved: Record | None = None
+        self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
+        (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
+        self._announce()
+        self._record_progress()
+        server.hear_of_group = self._hear_of
+
+    def start(self) -> None:
+        for thread in self._threads:
+            thread.start()
+
+    def finish(self) -> None:
+        """Record the final progress. Call this after `stop` is set and the store is closed."""
+        if self._threads[0].ident is not None:
+            self._threads[0].join()
+        if self._refusal is None:
+            self._record_progress()
+
+    def raise_if_refused(self) -> None:
+        if self._refusal is not None:
+            raise self._refusal
+
+    def _repeat(self, check: Callable[[], None], seconds: float) -> None:
+        while not self._stop.wait(seconds):
+            try:
+                check()
+            except OSError as error:  # such as too many open files
+                log.warning("could not check this master's group", extra={"error": str(error)})
+
+    def _announce(self) -> None:
+        group = self._record.group
+        self._server.gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
+        self._server.group = dataclasses.asdict(group)
+        if not self._config.store:
+            group_record.write_label(self._config.paths.store, group)
+
+    def _update(self, **changes: Any) -> None:
+        with self._lock:
+            self._record = dataclasses.replace(self._record, **changes)
+            if self._record != self._saved and not self._is_deleted():
+                with suppress(OSError):  # a full disk; an older record only proves less
+                    group_record.write(self._config, self._record)
+                    self._saved = self._record
+
+    def _is_deleted(self) -> bool:
+        """Whether the whole data directory was deleted. It must not come back."""
+        paths = self._config.paths
+        return not paths.config.exists() and not paths.config_copy.exists()
+
+    def _refuse(self, refusal: Refusal) -> None:
+        log.error("stopping", extra={"reason": refusal.message})
+        self._refusal = self._refusal or refusal
+        self._server.gateway.set_ready("group", False)
+        self._stop.set()
+
+    def _record_progress(self) -> None:
+        standing, members = self._server.store.standing(), self._server.store.members()[1]
+        listed = {each["name"]: masters.api_address(each["address"]) for each in members if each["address"]}
+        if self._config.store:  # etcd lists only the masters that run
+            self._update(masters=self._record.masters | listed)
+            return
+        # A new member replays the group's history, in which it is not a member at first.
+        is_current = standing["serves"] or (not self._record.masters and self._config.node_name in listed)
+        applied = max(self._record.applied, standing["applied"])
+        self._update(applied=applied, masters=listed if is_current else self._record.masters)
+
+    def _keep_record(self) -> None:
+        standing = self._server.store.standing()
+        if standing["removed"]:
+            self._update(removed=True)
+            self._refuse(store_guard.removed())
+        elif lost := standing.get("lostEntry"):
+            self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
+            message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
+            self._refuse(Refusal(message, store_guard.REPLACE))
+        else:
+            self._record_progress()
+            self._check_files()
+
+    def _lock_inode(self) -> int | None:
+        """The store keeps this file open, so no other file can get its number."""
+        try:
+            return (self._config.paths.store / "lock").stat().st_ino
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
+    def _check_files(self) -> None:
+        """A store goes on writing to files that were deleted, and would acknowledge writes that no start finds."""
+        config = self._config
+        if config.store or self._is_deleted():
+            return
+        for _ in range(2):  # one listing may miss a file that is being renamed
+            files = store_guard.StoreFiles.of(config)
+            if files.can_follow(self._files) and self._lock_inode() in (self._store_inode, None):
+                self._files = files
+                return
+        self._server.gateway.set_ready("group", False)
+        if not peers.fellow_masters(config):
+            self._rescue()
+        message = f"files in {config.paths.store} were deleted or replaced while in use"
+        self._refuse(Refusal(message, store_guard.cure(config)))
+
+    def _rescue(self) -> None:
+        """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
+        copy = self._config.paths.run / "rescued"
+        try:
+            self._server.gateway.stop()
+            self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
+            # An `rm -r` that is still at work cannot remove a directory that has a new file.
+            group_record.write_label(self._config.paths.store, self._record.group)
+            self._server.store.save(copy)
+            (self._config.paths.store / store_guard.RESCUED).touch()
+        except OSError as error:
+            log.error("the store could not be saved from memory", extra={"error": str(error)})
+        finally:
+            copy.unlink(missing_ok=True)
+
+    def _ask_masters(self) -> None:
+        record = self._record
+        fellows = list(record.others(self._config.node_name).values())
+        former = [each for each in record.former if each not in record.masters.values()]
+        for peer in peers.ask(self._config, [*fellows, *former]):
+            if peer.group is None or self._stop.is_set():
+                continue
+            if record.group.succeeds(peer.group):
+                self._tell(peer.address)
+            elif peer.address in fellows:
+                self._meet(peer.group)
+
+    def _hear_of(self, named: Any) -> None:
+        if (group := group_record.group_in(named)) is None:
+            raise StatusError.bad_request("group must have id, recoveries and founded")
+        self._meet(group)
+
+    def _meet(self, group: Group) -> None:
+        own = self._record.group
+        if group.succeeds(own):
+            self._update(superseded_by=group)
+            self._refuse(store_guard.superseded(self._record))
+        elif group.id == own.id and group.founded > own.founded:  # this master had lost its record
+            self._update(group=group)
+            with suppress(OSError):  # the next start writes the label
+                self._announce()
+
+    def _tell(self, address: str) -> None:
+        """A master of an earlier group may not know where this one is."""
+        from knarr.client.errors import ApiError
+        from knarr.cluster.api.admin_client import call_at
+
+        try:
+            call_at(self._config, address, "POST", GROUP, {"group": self._server.group})
+        except (ApiError, Refusal) as error:
+            log.warning("a master of an earlier group still runs", extra={"master": address, "error": str(error)})

@@ -1,0 +1,155 @@
+"""How the processes of a host follow a key rotation without a restart.
+
+    master:  server (writes the files) --> controllers --> agent --> annotation of the Node
+    node:                                  agent (writes the files) --> annotation of the Node
+
+On a master, each process leaves the serial that it has loaded in `run`, for the next one. The agent's part is in
+`node_key_follower.py`.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.pki import rotation_state
+from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
+from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
+from knarr.cluster.refusal import Refusal
+from knarr.errors import NotFound
+
+if TYPE_CHECKING:
+    from knarr.apiserver import ApiServer, Options
+
+POLL_SECONDS = 1.0
+STOP_SECONDS_MAX = 1.0  # for a write of the server's thread; the server's stop ends a longer one
+log = logging.getLogger(__name__)
+
+
+def _marker(config: Config, role: str) -> Path:
+    return config.paths.run / f"keys.{role}"
+
+
+def loaded(config: Config, role: str) -> int:
+    """The serial that a process of this master has loaded; 0 if none."""
+    try:
+        return int(_marker(config, role).read_text())
+    except (FileNotFoundError, ValueError):
+        return 0
+
+
+def mark_loaded(config: Config, role: str, serial: int) -> None:
+    if serial != loaded(config, role):
+        write_private(_marker(config, role), str(serial).encode())
+
+
+def take(config: Config, document: str) -> None:
+    """Bring this host's files in line with the cluster's document. Raises Refusal."""
+    from knarr.cluster.pki import host_certificates, keyring
+
+    with alone(config.paths.data_dir):
+        try:
+            keyring.adopt(config.paths.pki, document, config.master)
+        except ValueError as error:
+            log.warning("ignoring the Secret %s/%s: %s", NAMESPACE, SECRET, error)
+        except keyring.Missed as error:
+            raise MissedRotation(str(error), JOIN_AS_MASTER) from None
+        host_certificates.ensure(config)
+
+
+def _is_earlier(document: str, other: str) -> bool:
+    """After a start, a master's store is behind its files for a moment."""
+    try:
+        return rotation_state.parsed(document).serial < rotation_state.parsed(other).serial
+    except (ValueError, TypeError):
+        return False
+
+
+class MissedRotation(Refusal):
+    """This master has only retired keys, and must not serve with them."""
+
+
+class ServerFollower:
+    """The server's part. It has a thread of its own, because the server's other tasks may wait for a leader."""
+
+    def __init__(self, config: Config, server: ApiServer, options: Options) -> None:
+        self._config, self._server, self._options = config, server, options
+        self._seen = rotation_state.own_document(config.paths.pki)
+        self._is_due = bool(self._seen) and rotation_state.parsed(self._seen).serial != loaded(config, "server")
+        self._failure = ""
+        self._missed: MissedRotation | None = None
+        self._thread: threading.Thread | None = None
+
+    def catch_up(self) -> None:
+        """Take the state that the store has, before the server serves. Raises MissedRotation."""
+        self._attempt(self._load)
+        self.raise_if_missed()
+
+    def start(self, stop: threading.Event) -> None:
+        """Follow until `stop`, which is also set if this master must not serve."""
+
+        def run() -> None:
+            while not stop.wait(POLL_SECONDS):
+                self._attempt(self._follow)
+                if self._missed is not None:
+                    stop.set()
+
+        self._thread = threading.Thread(target=run, name="knarr-keys")
+        self._thread.start()
+
+    def raise_if_missed(self) -> None:
+        if self._missed is not None:
+            raise self._missed
+
+    def join(self) -> None:
+        if self._thread is not None:
+            self._thread.join(STOP_SECONDS_MAX)
+
+    def _attempt(self, step: Callable[[], None]) -> None:
+        """A failure is logged once, and the next attempt repeats the step."""
+        try:
+            step()
+            self._failure = ""
+        except Exception as error:  # noqa: BLE001 - the thread must go on
+            # A rotation waits for every member of an embedded store, so there the state is that of an old snapshot.
+            if isinstance(error, MissedRotation) and self._config.store:
+                self._missed = error
+            elif str(error) != self._failure:
+                log.warning("could not follow the rotation of the keys", extra={"error": str(error)})
+            self._failure = str(error)
+
+    def _document(self) -> str:
+        try:
+            # any revision will do, so that the read never waits for a majority of the masters
+            query = {"resourceVersion": "0"}
+            secret = self._server.local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
+        except NotFound:
+            return ""
+        return rotation_state.document_in(secret)
+
+    def _load(self) -> None:
+        document = self._document()
+        if document and document != self._seen and not _is_earlier(document, self._seen):
+            take(self._config, document)
+            self._server.reload_certificates(self._options)
+            self._seen, self._is_due = document, True
+
+    def _follow(self) -> None:
+        self._load()
+        if self._is_due and (state := rotation_state.own(self._config.paths.pki)):
+            self._publish_client_ca(state)
+            mark_loaded(self._config, "server", state.serial)
+            log.info("followed the rotation of the keys", extra={"stage": state.stage})
+        self._is_due = False
+
+    def _publish_client_ca(self, state: rotation_state.Rotation) -> None:
+        from knarr.apiserver.bootstrap.objects import publish_client_ca
+        from knarr.cluster.pki.keyring import without_retired
+
+        ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
+        publish_client_ca(self._server.local, ca, front_proxy, lambda bundle: without_retired(bundle, state))

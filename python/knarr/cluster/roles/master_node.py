@@ -1,0 +1,49 @@
+"""Gives a master's Node its role label, and the taint of `--control-plane-only`.
+
+The master's server does this, because NodeRestriction lets no node choose its role or change its taints.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Any
+
+from knarr.cluster.config import Config
+from knarr.cluster.settings.registration import CONTROL_PLANE
+from knarr.errors import StatusError
+
+if TYPE_CHECKING:
+    from knarr.apiserver.local import Local
+
+TAINT = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
+TAINTED = "knarr.dev/control-plane-only"  # annotation: the taint comes from the setting, not from an administrator
+log = logging.getLogger(__name__)
+
+
+def reconcile(local: Local, config: Config) -> bool:
+    """Update this master's Node. Returns False if another attempt may soon succeed."""
+    address = ("", "v1", "nodes", "", config.node_name)
+    try:
+        # any revision will do, so that the read never waits for a majority of the masters
+        node = local.request("get", *address, query={"resourceVersion": "0"})
+        if patch := patch_for(node, config.control_plane_only):
+            local.request("patch", *address, body=patch, content_type="application/merge-patch+json")
+    except StatusError as error:
+        if error.code in (404, 409, 503):
+            return False
+        log.warning("could not label the master's Node", extra={"error": str(error)})
+    return True
+
+
+def patch_for(node: dict[str, Any], control_plane_only: bool) -> dict[str, Any] | None:
+    """The merge patch that a master's Node needs, if any."""
+    metadata, taints = node["metadata"], node.get("spec", {}).get("taints") or []
+    others = [each for each in taints if not TAINT.items() <= each.items()]
+    annotated = TAINTED in metadata.get("annotations", {})
+    changes: dict[str, Any] = {} if CONTROL_PLANE in metadata.get("labels", {}) else {"labels": {CONTROL_PLANE: ""}}
+    lacks_taint = control_plane_only and others == taints
+    if annotated == control_plane_only and not lacks_taint:
+        return {"metadata": changes} if changes else None
+    changes["annotations"] = {TAINTED: "true" if control_plane_only else None}
+    changes["resourceVersion"] = metadata["resourceVersion"]  # the patch replaces the whole list of taints
+    return {"metadata": changes, "spec": {"taints": [*others, TAINT] if control_plane_only else others}}

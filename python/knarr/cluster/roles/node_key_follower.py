@@ -1,0 +1,112 @@
+"""The agent's part of following a key rotation; `key_followers.py` shows the order of a host's processes."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from knarr.cluster.config import Config
+from knarr.cluster.pki import rotation_state
+from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RETIRED, SECRET, SERVICE_ACCOUNT, SIGNING
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.roles.key_followers import loaded, take
+from knarr.kits.crypto.pem import key_id
+from knarr.kits.tasks import report_healthy
+
+if TYPE_CHECKING:
+    from knarr.agent.agent import Companion
+
+PROCESS_POLL_SECONDS = 0.1  # while the agent waits for the other processes
+PROCESS_SECONDS_MAX = 30.0  # then it reports that they have not followed
+RECHECK_SECONDS = 30.0  # a Node that was created again has lost its annotation
+
+
+async def follow_on_node(config: Config, companion: Companion) -> None:
+    """Runs until it is cancelled. It also closes the node's port to removed hosts."""
+    from knarr.client import Informer, Resource
+    from knarr.client.informer import ObjectSink
+
+    changed = asyncio.Event()
+
+    def heard(_event: str, secret: dict[str, Any], _before: dict[str, Any] | None) -> None:
+        for key, value in (secret.get("data") or {}).items():
+            if key.startswith("removed-") and (valid_from := base64.b64decode(value)).isdigit():
+                companion.credentials.revoke(key.partition(".")[2], min(int(valid_from), 1 << 62))
+        changed.set()
+
+    sink, secrets = ObjectSink(heard), Resource("", "v1", "secrets", "Secret")
+    informer = Informer(companion.client, secrets, sink, namespace=NAMESPACE, field_selector=f"metadata.name={SECRET}")
+    watching = asyncio.create_task(informer.run())
+    try:
+        seen = ""
+        while not watching.done():
+            changed.clear()
+            document = rotation_state.document_in(sink.objects.get((NAMESPACE, SECRET)))
+            if document and (document != seen or not _is_reported(config, companion)):
+                await _follow_document(config, companion, document)
+                seen = document
+            report_healthy()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RECHECK_SECONDS):
+                    await changed.wait()
+        watching.result()
+    finally:
+        watching.cancel()
+
+
+def _is_reported(config: Config, companion: Companion) -> bool:
+    state = rotation_state.own(config.paths.pki)
+    return state is None or companion.node()["metadata"].get("annotations", {}).get(ANNOTATION) == str(state.serial)
+
+
+async def _follow_document(config: Config, companion: Companion, document: str) -> None:
+    from knarr.agent.node.status import NODES
+
+    if document == rotation_state.own_document(config.paths.pki) and _is_reported(config, companion):
+        return
+    if not config.master:
+        await asyncio.to_thread(_take_on_node, config, document)
+    elif await asyncio.to_thread(_is_authentic, config, document):
+        await _await_processes(config, rotation_state.parsed(document).serial)
+    state = rotation_state.own(config.paths.pki)
+    if state is None:
+        return
+    companion.credentials.reload()
+    if state.stage != SIGNING:  # until that stage is over, some masters sign with the old key
+        companion.credentials.renew_tokens(key_id(state.token_keys[0]))
+    if state.stage == RENEWED and SERVICE_ACCOUNT in state.keys:
+        await companion.credentials.tokens_written(key_id(state.token_keys[0]))
+    await companion.client.patch(
+        NODES, config.node_name, {"metadata": {"annotations": {ANNOTATION: str(state.serial)}}}
+    )
+
+
+def _take_on_node(config: Config, document: str) -> None:
+    from knarr.cluster.pki import renewal
+
+    take(config, document)
+    state = rotation_state.own(config.paths.pki)
+    if state is not None and state.stage in (RENEWED, RETIRED) and not renewal.has_current_issuer(config):
+        renewal.renew(config, due=False)
+
+
+def _is_authentic(config: Config, document: str) -> bool:
+    from knarr.cluster.pki import keyring
+
+    try:
+        keyring.verified(config.paths.pki, document)
+    except ValueError:
+        return False  # the server logs it
+    return True
+
+
+async def _await_processes(config: Config, serial: int) -> None:
+    """Raises Refusal if the server or the controllers have not loaded a state in time."""
+    end = asyncio.get_running_loop().time() + PROCESS_SECONDS_MAX
+    for role in ("server", "controllers"):
+        while loaded(config, role) < serial:
+            if asyncio.get_running_loop().time() > end:
+                raise Refusal(f"the keys are not loaded by the {role}: see {config.paths.log(role)}", "")
+            await asyncio.sleep(PROCESS_POLL_SECONDS)

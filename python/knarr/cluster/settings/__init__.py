@@ -1,0 +1,1 @@
+"""The settings that users give: their flags, the configuration file, and their checks."""

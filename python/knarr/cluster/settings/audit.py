@@ -1,0 +1,73 @@
+"""The flags `--audit-...`: their checks, and what they mean for the API server."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import security
+from knarr.cluster.settings.declarations import HOST, flag_of
+
+if TYPE_CHECKING:
+    from knarr.apiserver.audit import AuditOptions
+    from knarr.cluster.config import Config
+
+_LIMITS: Final = {"audit_log_maxsize": 1 << 20, "audit_log_maxbackup": 1 << 20, "audit_log_maxage": 36_500}
+_DEFAULT_MEGABYTES: Final = 100  # also for 0, as in kube-apiserver
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for flags that would have no effect, and for numbers that are out of range."""
+    backends = [name for name in ("audit_log_path", "audit_webhook_config_file") if getattr(config, name)]
+    if backends and not config.audit_policy_file:
+        raise Refusal(f"{flag_of(backends[0])} needs --audit-policy-file", "name a Policy that says what to record")
+    if config.audit_policy_file and not backends:
+        hint = "set audit-log-path or audit-webhook-config-file"
+        raise Refusal("--audit-policy-file is set, but its events would go nowhere", hint)
+    if Path(config.audit_log_path or "").name == "-":
+        raise Refusal("--audit-log-path cannot be standard output", "name a file")
+    for name, limit in _LIMITS.items():
+        if not 0 <= getattr(config, name) <= limit:
+            raise Refusal(f"{flag_of(name)} {getattr(config, name)} is out of range", f"use 0 to {limit}")
+
+
+def check_log_path(config: Config, before: Config | None) -> None:
+    """Raises Refusal if a new path cannot be written. A later fault must not keep the master down; `knarr status` shows
+    that."""
+    if not config.audit_log_path or (before is not None and before.audit_log_path == config.audit_log_path):
+        return
+    path = Path(config.audit_log_path)
+    if _is_in_use(config, path):
+        raise Refusal(f"--audit-log-path: {path} has another purpose", "name a file such as /var/log/knarr/audit.log")
+    existing = next(each for each in (path, *path.parents) if os.path.exists(each))
+    if not (existing.is_file() if existing == path else existing.is_dir()):
+        expected = "a regular file" if existing == path else "a directory"
+        raise Refusal(f"--audit-log-path: {existing} is not {expected}", "name a file such as /var/log/knarr/audit.log")
+    if not os.access(existing, os.W_OK):
+        raise Refusal(f"--audit-log-path: {existing} cannot be written", "check its mode, owner and file system")
+
+
+def _is_in_use(config: Config, path: Path) -> bool:
+    """Whether events would damage a file that the settings name, or one of the cluster."""
+    paths = config.paths
+    named = [getattr(config, each.field) for each in HOST if each.type == "path" and each.field != "audit_log_path"]
+    own = (paths.config, paths.config_copy, paths.group)
+    files = {os.path.realpath(each) for each in (*named, config.config_file, *own) if each}
+    real = Path(os.path.realpath(path))
+    return str(real) in files or any(real.is_relative_to(os.path.realpath(each)) for each in (paths.store, paths.pki))
+
+
+def options(config: Config) -> AuditOptions | None:
+    """For the API server. Raises Refusal."""
+    from knarr.apiserver.audit import AuditOptions
+    from knarr.apiserver.audit.log_file import LogFile
+
+    if not config.audit_policy_file:
+        return None
+    files, log = security.contents(config), None
+    if config.audit_log_path:
+        size = (config.audit_log_maxsize or _DEFAULT_MEGABYTES) << 20
+        log = LogFile(Path(config.audit_log_path), size, config.audit_log_maxbackup, config.audit_log_maxage)
+    return AuditOptions(files["audit_policy_file"], log, files.get("audit_webhook_config_file", ""))

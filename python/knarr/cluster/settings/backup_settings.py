@@ -1,0 +1,116 @@
+"""The flags `--snapshot-...`: when a master makes backups, where, and for which keys."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import backup_s3_settings
+from knarr.kits.crypto import age_keys
+
+if TYPE_CHECKING:
+    from knarr.cluster.config import Config
+    from knarr.controllers._cronjob.schedule import Schedule
+
+DEFAULT_SCHEDULE: Final = "0 */12 * * *"
+NEVER: Final = "none"
+STORE_RESERVE_BYTES: Final = 64 << 20
+"""What a backup leaves free on the store's disk. A store that cannot write stops."""
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for invalid flags."""
+    for field in ("snapshot_dir", "snapshot_schedule_cron", "snapshot_retention", *backup_s3_settings.FIELDS):
+        if not config.master and getattr(config, field) != config.__dataclass_fields__[field].default:
+            raise Refusal(f"--{field.replace('_', '-')} is for masters", "leave it out")
+    if config.snapshot_retention < 1:
+        hint = f"use 1 or more; to make no backups, set --snapshot-schedule-cron {NEVER}"
+        raise Refusal(f"--snapshot-retention {config.snapshot_retention} would keep no backup", hint)
+    if config.snapshot_schedule_cron not in (DEFAULT_SCHEDULE, NEVER):
+        hint = f"use one such as '{DEFAULT_SCHEDULE}' or '@every 6h', or {NEVER}"
+        try:
+            problem = "" if schedule(config).after(int(time.time())) else "that time never comes"
+        except ValueError as cause:
+            problem = str(cause)
+        if problem:
+            raise Refusal(f"--snapshot-schedule-cron {config.snapshot_schedule_cron!r} is invalid: {problem}", hint)
+    bucket_prefix(config)
+    backup_s3_settings.check_server(config.snapshot_s3_endpoint, config.snapshot_s3_region)
+    paths = config.paths
+    if any(map(directory(config).is_relative_to, (paths.store, paths.pki, paths.run, paths.agent, paths.logs))):
+        raise Refusal(f"--snapshot-dir {config.snapshot_dir} is a directory that knarr uses", "name another one")
+    for recipient in config.snapshot_recipients:
+        try:
+            age_keys.parse_recipient(recipient)
+        except ValueError:
+            shown = f"{recipient!r} is not a public key of age"
+            shown = "has a private key" if "AGE-SECRET" in recipient.upper() else shown
+            raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`") from None
+
+
+def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
+    """Raises Refusal if new settings of S3 lack the library or keys. With unchanged ones the cluster must start, and
+    `knarr status` reports what is missing."""
+    fields = ("snapshot_dir", *backup_s3_settings.FIELDS)
+    if bucket_prefix(config) and any(getattr(config, name) != saved.get(name) for name in fields):
+        backup_s3_settings.require_library()
+        backup_s3_settings.access(backup_s3_settings.of(config))
+
+
+def is_scheduled(config: Config) -> bool:
+    return config.master and config.snapshot_schedule_cron != NEVER
+
+
+def schedule(config: Config) -> Schedule:
+    """In the host's time zone. Raises ValueError."""
+    from knarr.controllers._cronjob.schedule import Schedule
+
+    if "TZ=" in config.snapshot_schedule_cron:
+        raise ValueError("the time zone is always the host's")
+    return Schedule(config.snapshot_schedule_cron, None)
+
+
+def directory(config: Config) -> Path:
+    """The local directory of backups. With S3 it is the default one, which may have earlier backups."""
+    return Path(config.snapshot_dir) if config.snapshot_dir and not bucket_prefix(config) else config.paths.backups
+
+
+def bucket_prefix(config: Config) -> backup_s3_settings.Url | None:
+    """Where backups go, if that is S3. Raises Refusal."""
+    location = config.snapshot_dir or ""
+    return backup_s3_settings.parse(location) if backup_s3_settings.is_url(location) else None
+
+
+def require_space(config: Config, target: Path, size: int) -> None:
+    """Raises Refusal unless a snapshot of this size fits into `target`, and its trial restore into the data directory.
+    Raises OSError."""
+    data_dir = config.paths.data_dir
+    needed = {data_dir: 3 * size + STORE_RESERVE_BYTES}
+    if os.stat(target).st_dev == os.stat(data_dir).st_dev:
+        needed[data_dir] += size
+    else:
+        needed[target] = size
+    for path, count in needed.items():
+        require_free(path, count)
+
+
+def require_free(path: Path, count: int) -> None:
+    """Raises Refusal unless this many bytes are free there. Raises OSError."""
+    if (free := shutil.disk_usage(path).free) < count:
+        message = f"{path}: no space left: {free >> 10} KiB are free, and a snapshot needs {(count >> 10) + 1} KiB"
+        raise Refusal(message, "free some space there")
+
+
+def require_key_apart(config: Config, uploading: bool = False) -> None:
+    """Whoever has moved the key of Secrets out of the data directory must not find it in a backup there, nor in the
+    draft of an upload. Raises Refusal."""
+    key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()
+    moved = key is not None and not Path(key).resolve().is_relative_to(data_dir)
+    if moved and not config.snapshot_recipients and (uploading or directory(config).resolve().is_relative_to(data_dir)):
+        message = "a backup would copy the key of --encryption-provider-config into the data directory"
+        raise Refusal(message, "set --snapshot-recipients" + ("" if uploading else ", or a --snapshot-dir elsewhere"))

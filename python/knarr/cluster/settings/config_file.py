@@ -1,0 +1,234 @@
+"""Reads the configuration file: a YAML mapping whose keys are the names of flags. The flags `--logs-NAME` are the
+section `logs`; their keys may also be written `logs.NAME`.
+
+It works on the syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
+value, as on the command line, so `node-name: 007` and `gpu: no` stay as written.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import declarations, log_config
+from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.cluster.settings.declarations import Setting
+from knarr.codec import YamlNode
+from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
+from knarr.logs.settings import OPTIONS, LogEndpoint
+
+DEFAULT_PATH = "/etc/knarr/config.yaml"
+BYTES_MAX = 1 << 20
+KEYS = {each.key: each for each in (declarations.DATA_DIR, *declarations.JOIN, *declarations.HOST)}
+SECTION = "logs"
+COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
+# what k3s and kubelet call some settings, where the most similar key would be a wrong suggestion
+OTHER_NAMES = {
+    "node-label": "labels",
+    "node-labels": "labels",
+    "node-taint": "taints",
+    "disable-agent": "control-plane-only",
+    "https-listen-port": "port",
+    "container-runtime-endpoint": "cri",
+    "datastore-endpoint": "store",
+    "etcd-disable-snapshots": "snapshot-schedule-cron",
+    "flannel-backend": "pod-routing",
+    "logs.enabled": "logs-collect",
+    "logs.retention": "logs-max-age",
+}
+BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+SYNTAX_HINT = "write `key: value` with a plain space, indent with spaces, and quote values with special characters"
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigFile:
+    """The values of a file and their line numbers, both by field."""
+
+    path: str
+    values: dict[str, Any] = field(default_factory=dict)
+    lines: dict[str, int] = field(default_factory=dict)
+
+
+def default_path() -> str | None:
+    """The host's file, if it exists. It describes root's cluster; other users have their own."""
+    return DEFAULT_PATH if os.geteuid() == 0 and os.path.lexists(DEFAULT_PATH) else None
+
+
+def read(path: str, only: Setting | None = None) -> ConfigFile:
+    """Read a file. only: skip all other settings, valid or not. Raises Refusal."""
+    found = ConfigFile(path)
+    for key_node, node in entries(path):
+        with locating(path, key_node):
+            key = scalar("a key", key_node)
+            if only is not None and nearest(key) != only.key:
+                continue
+            section = section_entries(node) if key == SECTION else None
+        if section is None:
+            add(found, "", key_node, node)
+        for inner_key, inner in section or ():
+            add(found, f"{SECTION}.", inner_key, inner)
+    return found
+
+
+@contextmanager
+def locating(path: str, node: YamlNode) -> Iterator[None]:
+    try:
+        yield
+    except Refusal as error:
+        raise Refusal(f"{path}, line {node.line}: {error.message}", error.hint) from None
+
+
+def section_entries(node: YamlNode) -> list[tuple[YamlNode, YamlNode]]:
+    if is_null(node):
+        return []
+    if node.kind != "mapping":
+        raise Refusal(f"{SECTION} must be a mapping", "indent its keys below it, such as `max-age: 7d`")
+    return node.entries
+
+
+def add(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> None:
+    directory = os.path.dirname(found.path)
+    with locating(found.path, key_node):
+        key = prefix + scalar("a key", key_node)
+        setting = setting_of(key)
+        if setting.field in found.lines:
+            raise Refusal(f"{key} is already set in line {found.lines[setting.field]}", "remove one of them")
+        found.lines[setting.field] = key_node.line
+        if setting.type != "endpoints":
+            found.values[setting.field] = value_of(setting, node, directory)
+            return
+    endpoints = []
+    for item in node.items if node.kind == "sequence" else [node]:
+        with locating(found.path, item):
+            if not is_null(item):
+                endpoints.append(endpoint_of(setting, item, directory))
+    found.values[setting.field] = tuple(endpoints) or (log_config.NONE,)
+
+
+def spelling(key: str) -> str:
+    """How the manual writes the key of a flag."""
+    return re.sub(f"^{SECTION}-", f"{SECTION}.", key)
+
+
+def data_dir(path: str | None) -> str | None:
+    """The data directory that a file names. A mistake in another key must not break `knarr down`. Raises Refusal."""
+    return None if path is None else read(path, only=declarations.DATA_DIR).values.get("data_dir")
+
+
+def entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
+    if path.startswith(("/dev/stdin", "/dev/fd/", "/proc/self/")) or Path(path).is_fifo():
+        raise Refusal(f"{path} could not be read again at the next start", "name a regular file with --config")
+    try:
+        with open(path, "rb") as file:
+            content = file.read(BYTES_MAX + 1)
+    except OSError as cause:
+        raise Refusal(f"{path} cannot be read: {cause.strerror}", "name a readable file with --config") from None
+    if len(content) > BYTES_MAX:
+        raise Refusal(f"{path} is larger than {BYTES_MAX >> 20} MiB", "name a configuration file with --config")
+    try:
+        documents = syntax_trees(content)
+    except FileError as error:
+        raise Refusal(
+            f"{path}, {error}", "save the file as UTF-8" if "UTF-8" in error.problem else SYNTAX_HINT
+        ) from None
+    if not documents:
+        return []
+    where = f"{path}, line {documents[-1].line}"
+    if len(documents) > 1:
+        raise Refusal(f"{where}: another YAML document begins", "remove the `---` before it")
+    if documents[0].kind != "mapping":
+        raise Refusal(f"{where}: expected `key: value`", SYNTAX_HINT)
+    return documents[0].entries
+
+
+def setting_of(key: str) -> Setting:
+    if setting := KEYS.get(re.sub(rf"^{SECTION}\.", f"{SECTION}-", key)):
+        return setting
+    if key in COMMAND_LINE_ONLY:
+        raise Refusal(f"{key} cannot be set in a file", f"use --{key} on the command line")
+    similar = spelling(nearest(key, cutoff=0) or "")
+    raise Refusal(f"unknown key {key!r}", f"the nearest valid key is {similar}; `knarr join --help` lists them all")
+
+
+def nearest(key: str, cutoff: float = 0.7) -> str | None:
+    """The most similar valid key, if its similarity (0 to 1) reaches the cutoff."""
+    if key in KEYS:
+        return key
+    import difflib
+
+    return OTHER_NAMES.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
+
+
+def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
+    """The value that the flag would have. directory: what relative paths start from."""
+    if setting.type == "list":
+        return tuple(items_of(setting, node))
+    if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):
+        return endpoint_of(setting, node, directory)
+    key = spelling(setting.key)
+    text = scalar(key, node)
+    if is_null(node) or not text:
+        raise Refusal(f"{key} has no value", "give it one, or remove the line")
+    if setting.type == "number":
+        if not re.fullmatch(r"[-+]?[0-9]{1,18}", text):
+            raise Refusal(f"{key} must be a whole number, not {text!r}", "use digits only")
+        return int(text)
+    if setting.type == "switch":
+        if text.lower() not in BOOLEANS:
+            raise Refusal(f"{key} must be true or false, not {text!r}", "use one of the two")
+        return BOOLEANS[text.lower()]
+    if text == declarations.OFF and setting in declarations.SECURITY:
+        return text
+    is_path = setting.type == "path" or (setting.type == "location" and not is_url(text))
+    return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
+
+
+def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:
+    """A receiver of logs, which is text as on the command line, or a mapping of `url` and options."""
+    key = spelling(setting.key)
+    try:
+        if node.kind != "mapping":
+            text = scalar(key, node)
+            return text if text == log_config.NONE else str(LogEndpoint.parse(text, directory))
+        options = {}
+        for name_node, value in node.entries:
+            name = scalar(f"a key of {key}", name_node)
+            if name in options:
+                raise ValueError(f"{name} is given twice")
+            # an unknown option is reported as such, whatever its value
+            options[name] = scalar(name, value) if name in ("url", *OPTIONS) and not is_null(value) else ""
+        if "url" not in options:
+            raise ValueError("url is missing")
+        return str(LogEndpoint.create(options.pop("url"), options, directory))
+    except ValueError as cause:
+        raise Refusal(f"{key}: {cause}", log_config.HINTS[setting.key]) from None
+
+
+def items_of(setting: Setting, node: YamlNode) -> list[str]:
+    what = f"an item of {setting.key}"
+    if node.kind != "mapping":
+        nodes = node.items if node.kind == "sequence" else [node]
+        return [item for each in nodes if not is_null(each) for item in declarations.split_items(scalar(what, each))]
+    if not setting.separator:
+        raise Refusal(f"{setting.key} must be a list, not a mapping", f"write each item as `- {setting.metavar}`")
+    items = {}
+    for name_node, value in node.entries:
+        name = scalar(what, name_node)
+        if name in items:
+            raise Refusal(f"{setting.key} names {name} twice", "remove one of them")
+        items[name] = f"{name}{setting.separator}{'' if is_null(value) else scalar(what, value)}"
+    return list(items.values())
+
+
+def scalar(what: str, node: YamlNode) -> str:
+    if node.kind != "scalar":
+        raise Refusal(f"{what} must be a single value, not a list or mapping", SYNTAX_HINT)
+    if node.tag and node.tag != "!" and not node.tag.startswith(YAML_TAG):
+        raise Refusal(f"{what} has the unsupported tag {node.tag}", "write the value itself")
+    return node.text.strip()

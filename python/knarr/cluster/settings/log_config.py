@@ -1,0 +1,100 @@
+"""The flags `--logs-...`, which are the `logs` section of the configuration file."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import TYPE_CHECKING
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import node_settings
+from knarr.logs.settings import LogEndpoint, LogSettings
+
+if TYPE_CHECKING:
+    from knarr.cluster.config import Config
+
+NONE = "none"
+"""Removes the store or all receivers, also those that a host got when it joined."""
+AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
+DEFAULT_SIZE = "2Gi"
+BYTES_MIN = 16 << 20
+RECEIVERS_MAX = 8
+HINTS = {
+    "logs-store": "use the URL of a VictoriaLogs, such as https://logs.example.com:9428",
+    "logs-forward": "use forward://HOST:PORT or forward+tls://HOST:PORT for Fluentd, http(s)://HOST:PORT for OTLP",
+}
+
+
+def checked(config: Config) -> Config:
+    """The settings with the endpoints in canonical form. Raises Refusal."""
+    age_seconds(config.logs_max_age)
+    # parsing a quantity loads `decimal`, which a supervisor rarely needs
+    if config.logs_max_size != DEFAULT_SIZE and not node_settings.is_amount(config.logs_max_size, least=BYTES_MIN):
+        raise Refusal(
+            f"--logs-max-size {config.logs_max_size!r} is not a size of at least {BYTES_MIN >> 20}Mi",
+            "use one such as 500Mi or 2Gi",
+        )
+    found, receivers = store(config), forward(config)
+    if len(receivers) > RECEIVERS_MAX:
+        raise Refusal(f"--logs-forward has more than {RECEIVERS_MAX} receivers", "let a collector distribute the logs")
+    urls = [each.url for each in receivers]
+    if twice := next((url for url in urls if urls.count(url) > 1), None):
+        raise Refusal(f"--logs-forward names {twice} twice", "remove one of them")
+    return dataclasses.replace(config, logs_store=str(found or ""), logs_forward=tuple(map(str, receivers)))
+
+
+def log_settings(config: Config) -> LogSettings:
+    from knarr.kits.text.quantity import quantity
+
+    return LogSettings(
+        collect=config.logs_collect,
+        max_age_seconds=age_seconds(config.logs_max_age),
+        max_bytes=int(quantity(config.logs_max_size)),
+        store=store(config),
+        forward=forward(config),
+    )
+
+
+def age_seconds(text: str) -> int:
+    seconds = node_settings.duration_seconds(text)
+    if seconds is None or not AGE_SECONDS_MIN <= seconds <= AGE_SECONDS_MAX:
+        raise Refusal(f"--logs-max-age {text!r} is not a duration from 1m to 36500d", "use one such as 36h or 7d")
+    return int(seconds)
+
+
+def store(config: Config) -> LogEndpoint | None:
+    if config.logs_store in ("", NONE):
+        return None
+    found = endpoint("logs-store", config.logs_store)
+    if not found.uses_http:
+        raise Refusal(f"--logs-store {found.url} is not an HTTP URL", HINTS["logs-store"])
+    return found
+
+
+def forward(config: Config) -> tuple[LogEndpoint, ...]:
+    if config.logs_forward == (NONE,):
+        return ()
+    return tuple(endpoint("logs-forward", text) for text in config.logs_forward)
+
+
+def endpoint(key: str, text: str) -> LogEndpoint:
+    try:
+        return LogEndpoint.parse(text)
+    except ValueError as cause:
+        raise Refusal(f"--{key}: {cause}", HINTS[key]) from None
+
+
+def check_files(config: Config, before: Config | None) -> None:
+    """Raises Refusal if a new endpoint's files cannot be used. A file that is lost later must not keep the host down;
+    `knarr status` shows that."""
+    known = () if before is None else (store(before), *forward(before))
+    for flag, endpoints in (("--logs-store", (store(config),)), ("--logs-forward", forward(config))):
+        for each in endpoints:
+            if each is None or each in known or not each.options():
+                continue
+            from knarr.logs import credentials as log_credentials  # loads OpenSSL
+
+            try:
+                log_credentials.tls_context(each)
+                log_credentials.headers(each)
+            except log_credentials.CredentialsError as cause:
+                raise Refusal(f"{flag}: {cause}", "every host of the cluster needs these files") from None

@@ -1,0 +1,143 @@
+"""The settings that protect the API: `settings.SECURITY`. A master that lacks one would be a way around it.
+
+So a joining master inherits them, and `knarr status` compares them with those of the other masters. A start reads the
+files that they name, and saves their contents with the settings. Roles use only those contents.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import importlib
+import json
+import os
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import SECURITY, describe
+
+if TYPE_CHECKING:
+    from knarr.cluster.config import Config
+
+READERS: Final = {
+    "authentication_config": "knarr.cluster.settings.authentication:read_file",
+    "oidc_ca_file": "knarr.cluster.settings.authentication:read_ca",
+    "admission_control_config_file": "knarr.cluster.settings.admission:read_file",
+    "audit_policy_file": "knarr.client.audit_files:read_policy",
+    "audit_webhook_config_file": "knarr.client.audit_files:read_webhook",
+}
+"""By field: the function that validates a file, and returns its content in a form that refers to no other file. It
+raises ValueError with the file and line. A path without a reader is each host's own: only whether it is set counts."""
+
+
+def is_set(config: Config, field: str) -> bool:
+    return bool(getattr(config, field) != config.__dataclass_fields__[field].default)
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for these settings on a node, which would not obey them."""
+    for setting in SECURITY:
+        if not config.master and is_set(config, setting.field):
+            raise Refusal(f"--{setting.key} is for masters", "leave it out")
+
+
+def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
+    """The settings with the current contents of their files. Raises Refusal."""
+    saved, entries = _saved(config), []
+    for field, path in _files(config).items():
+        if (field, path) in saved and not os.path.lexists(path):
+            say(f"warning: {path} is gone; using the content that it had at the last start")
+            content = saved[field, path]
+        else:
+            content = _read(field, path)
+        entries.append(json.dumps([field, path, content]))
+    return dataclasses.replace(config, security_files=tuple(entries))
+
+
+def contents(config: Config) -> dict[str, str]:
+    """What the files contained at the last start, by field. Raises Refusal."""
+    saved = _saved(config)
+    return {field: saved.get((field, path)) or _read(field, path) for field, path in _files(config).items()}
+
+
+def edited_fields(config: Config, before: Config) -> list[str]:
+    """The fields whose files have the same name but another content."""
+    old = _saved(before)
+    return [key[0] for key, content in _saved(config).items() if old.get(key, content) != content]
+
+
+def shared(config: Config) -> dict[str, Any]:
+    """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
+    the data directory is relative to it. Raises Refusal."""
+    found, files = {}, contents(config)
+    for setting in SECURITY:
+        if is_set(config, setting.field):
+            value = files.get(setting.field, getattr(config, setting.field))
+            own_path = setting.type == "path" and setting.field not in files
+            found[setting.key] = value.removeprefix(f"{config.data_dir}/") if own_path else value
+    return found
+
+
+def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
+    """What masters compare, by key. It reveals no credentials. values: from `shared`."""
+    if not values:
+        return {}
+    import hashlib  # loads OpenSSL
+
+    own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
+
+    def digest(value: Any) -> str:
+        unordered = sorted(set(value)) if isinstance(value, list | tuple) else value
+        return hashlib.sha256(json.dumps(unordered).encode()).hexdigest()
+
+    return {key: "set" if key in own_paths else digest(value) for key, value in values.items()}
+
+
+def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[str]:
+    return sorted(key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key))
+
+
+def inherited(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
+    """What a joining master lacks: values by field, and files by their path in the data directory. cluster: from
+    `shared`. Raises Refusal if the host was given other settings, or does not know one."""
+    own = shared(config)
+    known = {each.key: each for each in SECURITY}
+    values: dict[str, Any] = {}
+    files: dict[str, bytes] = {}
+    for key in differing_keys(fingerprints(own), fingerprints(cluster)):
+        if key not in known:
+            raise Refusal(f"the cluster sets {key}, which this version of knarr lacks", "upgrade this host first")
+        field = known[key].field
+        if key in own:
+            has = (
+                "is not set"
+                if key not in cluster
+                else "differs"
+                if field in READERS
+                else f"is {describe(cluster[key])}"
+            )
+            raise Refusal(f"--{key} {has} in this cluster", "leave it out: a master inherits this setting")
+        values[field] = cluster[key]
+        if field in READERS:
+            values[field] = f"pki/{key}.json"
+            files[values[field]] = cluster[key].encode()
+        if known[key].type == "path":
+            values[field] = os.path.join(config.data_dir, values[field])
+    return values, files
+
+
+def _files(config: Config) -> dict[str, str]:
+    return {field: getattr(config, field) for field in READERS if getattr(config, field)}
+
+
+def _saved(config: Config) -> dict[tuple[str, str], str]:
+    return {(field, path): content for field, path, content in map(json.loads, config.security_files)}
+
+
+def _read(field: str, path: str) -> str:
+    module, _, function = READERS[field].partition(":")
+    try:
+        content: str = getattr(importlib.import_module(module), function)(path)
+    except ValueError as error:
+        raise Refusal(str(error), f"correct the file of --{field.replace('_', '-')}") from None
+    return content

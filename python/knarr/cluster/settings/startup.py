@@ -1,0 +1,156 @@
+"""Decides the settings that a host starts with: flags, else the configuration file, else the saved values.
+
+Only a start reads the file and detects the address. The result is saved, and the roles and all other commands use the
+saved settings. So a role that restarts never sees a half-edited file.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from knarr.cluster import address
+from knarr.cluster.api import masters
+from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import audit, config_file, declarations, log_config, security
+from knarr.cluster.settings.config_file import ConfigFile
+from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.settings.validation import checked
+
+Say = Callable[[str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Requested:
+    """What the user asks for. values: by field, for `settle`. origins: file and line, by flag."""
+
+    data_dir: str
+    values: dict[str, Any]
+    origins: dict[str, str]
+
+    @contextmanager
+    def locating_errors(self) -> Iterator[None]:
+        """Add file and line to a Refusal that names a flag whose value came from the file."""
+        try:
+            yield
+        except Refusal as error:
+            flag = next((each for each in re.findall(r"--[a-z-]+", error.message) if each in self.origins), None)
+            if flag is None:
+                raise
+            message = error.message.replace(flag, config_file.spelling(flag[2:]), 1)
+            raise Refusal(f"{self.origins[flag]}: {message}", error.hint) from None
+
+
+def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> Requested:
+    """Merge the flags with the configuration file. path: that of --config. Raises Refusal."""
+    directory = resolved(data_dir)
+    given = {name: value for name, value in flags.items() if is_given(value)}
+    saved = remembered(directory)
+    last_path = saved.get("config_file")
+    if path is None and last_path and last_path != config_file.DEFAULT_PATH:
+        if not os.path.exists(last_path):  # /tmp after a reboot, for example
+            say(f"warning: {last_path} is gone; using the settings that it had at the last start")
+            return Requested(directory, given, {})
+        path = last_path
+    file = host_file(directory) if path is None else config_file.read(path)
+    used, origins, overridden = {}, {}, []
+    for name, value in file.values.items():
+        where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"
+        # A flag keeps overriding the file until that value is edited, so that a reboot changes nothing.
+        if name not in given and entry in saved.get("overridden", ()):
+            say(f"warning: an earlier {flag_of(name)} still overrides {where}")
+            overridden.append(entry)
+        elif given.get(name, value) == value:
+            used[name], origins[flag_of(name)] = value, where
+        elif name in DEFAULTS:
+            overridden.append(entry)
+    source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
+    return Requested(directory, {**used, **given, **source}, origins)
+
+
+def host_file(directory: str) -> ConfigFile:
+    """The default file; an empty one if there is none, or if it describes the cluster of another data directory."""
+    path = config_file.default_path()
+    if path is None or os.path.realpath(config_file.data_dir(path) or directory) != os.path.realpath(directory):
+        return ConfigFile("")
+    return config_file.read(path)
+
+
+def configure(request: Requested, say: Say) -> Config:
+    """The settings to start with. Raises Refusal."""
+    with request.locating_errors():
+        config = security.with_files_read(settle(request.data_dir, request.values), say)
+        if not remembered(request.data_dir):
+            if "server" in request.values:
+                raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
+            for name in ("token", "ca_hash"):
+                if name in request.values:
+                    hint = "add `server` and run `knarr join`, or remove it: a new cluster creates its own"
+                    raise Refusal(f"{flag_of(name)} is only for joining a cluster", hint)
+            log_config.check_files(config, None)
+            audit.check_log_path(config, None)
+            return config
+        before = load(request.data_dir)
+        log_config.check_files(config, before)
+        audit.check_log_path(config, before)
+        if not config.master and config.node_name != before.node_name:
+            message = f"--node-name cannot change, because this node's certificates are for {before.node_name}"
+            raise Refusal(message, f"leave it out, or use --node-name {before.node_name}")
+    if "--server" in request.origins and not before.join:
+        say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
+    for name in declarations.kept_fields(joined=bool(before.join)):
+        if name in before.file_fields and name not in (*config.file_fields, *request.values):
+            key, value = config_file.spelling(flag_of(name)[2:]), declarations.describe(getattr(config, name))
+            say(f"warning: {key} is no longer in the file, but stays {value}")
+    for name in declarations.SHARED:
+        if getattr(config, name) != getattr(before, name):
+            say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")
+    if config.master and len(masters.known(config)) > 1:
+        for flag in config.differing_flags(before):
+            if any(flag == f"--{each.key}" for each in declarations.SECURITY):
+                say(f"warning: {flag} changes on this master only; make the same change on all other masters")
+    return with_current_address(config, say)
+
+
+def preview(request: Requested, say: Say) -> Config:
+    """Like `configure`, but also for a host that is about to join."""
+    if "server" not in request.values or remembered(request.data_dir):
+        return configure(request, say)
+    role = "master" if request.values.get("master") else "node"
+    with request.locating_errors():
+        return security.with_files_read(settle(request.data_dir, {**request.values, "role": role}), say)
+
+
+def with_current_address(config: Config, say: Say) -> Config:
+    """Detect the address again if it was not given, and the host has lost it or had only loopback. Raises Refusal."""
+    is_lost = not address.is_local(config.node_ip)
+    if not config.node_ip_detected or not (is_lost or address.is_loopback(config.node_ip)):
+        return config
+    lost = f"{config.node_ip} is not an address of this host any more"
+    current = detected_address(config)
+    if current is None and is_lost:  # the network may not be up yet; systemd retries a failed start
+        raise Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
+    if current is None:
+        return config
+    say(f"warning: {lost}; using {current}" if is_lost else f"this host has a network now; using {current}")
+    return checked(dataclasses.replace(config, node_ip=current))
+
+
+def detected_address(config: Config) -> str | None:
+    """The address that this host would move to: the one towards other masters, else that of the default route, else
+    its only one. None if that is loopback or of another family."""
+    hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known(config)]
+    others = [host for host in hosts if not config.master or host != config.node_ip]
+    found = address.routed_address([*others, *address.ELSEWHERE])
+    if found is None and len(own := address.link_addresses()) == 1:
+        found = own[0]
+    if found is None or address.is_loopback(found) or (":" in found) != (":" in config.node_ip):
+        return None
+    return found

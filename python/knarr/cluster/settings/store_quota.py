@@ -1,0 +1,81 @@
+"""The setting `store-quota`, its default, and what `knarr status` says about the quota."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.node_settings import is_amount
+
+if TYPE_CHECKING:
+    from knarr.cluster.config import Config
+
+MIB: Final = 1 << 20
+SETTING_BYTES_MIN: Final = 16 * MIB
+DEFAULT_BYTES_MIN: Final = 64 * MIB
+DEFAULT_BYTES_MAX: Final = 8192 * MIB
+BASE_MEMORY_BYTES: Final = 512 * MIB
+"""What a master's processes and caches need besides the store."""
+MEMORY_PER_BYTE: Final = 4
+"""Reserve, Events and history each add up to a quarter of the quota, and verifying a backup loads a second copy."""
+NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
+
+
+def check(config: Config) -> None:
+    """Raises Refusal for an invalid setting."""
+    if not config.store_quota:
+        return
+    if not config.master:
+        raise Refusal("--store-quota is for masters", "leave it out")
+    if not is_amount(config.store_quota, least=SETTING_BYTES_MIN):
+        raise Refusal(
+            f"--store-quota {config.store_quota!r} is not a size of at least {SETTING_BYTES_MIN // MIB}Mi",
+            "use one such as 512Mi or 2Gi",
+        )
+
+
+def own_bytes(config: Config) -> int:
+    """The quota that this master allows. Call it in the server's process, whose limits count. Raises Refusal."""
+    from knarr.kits.system.memory_limit import memory_limit
+    from knarr.kits.text.quantity import quantity, whole
+
+    check(config)
+    return whole(quantity(config.store_quota)) if config.store_quota else default_bytes(memory_limit())
+
+
+def default_bytes(memory_bytes: int) -> int:
+    """In whole MiB."""
+    share = (memory_bytes - BASE_MEMORY_BYTES) // MEMORY_PER_BYTE // MIB * MIB
+    return min(max(share, DEFAULT_BYTES_MIN), DEFAULT_BYTES_MAX)
+
+
+def lines(cluster: Mapping[str, Any]) -> list[str]:
+    """cluster: the response to GET /knarr/v1/members. A server of an earlier release reports no quota."""
+    if not (quota := cluster.get("quota")):
+        return []
+    share = quota["used_bytes"] / quota["quota_bytes"]
+    state = " (FULL)" if share >= 1 else " (NEARLY FULL)" if share > NEARLY_FULL else ""
+    events = f"Events {quota['event_bytes'] // MIB} of {quota['event_bytes_max'] // MIB} MiB"
+    return [f"quota       {_use(quota)}{state}, {_origin(quota)}; {events}"]
+
+
+def problem(cluster: Mapping[str, Any]) -> Refusal | None:
+    """Only a full store is one."""
+    quota = cluster.get("quota")
+    if not quota or quota["used_bytes"] < quota["quota_bytes"]:
+        return None
+    name = quota["master"]
+    more = f"raise --store-quota on {name}" if quota["is_set"] else f"give {name} more memory"
+    return Refusal(
+        f"the store is full and accepts no new objects: {_use(quota)}, {_origin(quota)}",
+        f"{more} and restart it, or stop the client that fills the store and delete its objects (docs/limits.md)",
+    )
+
+
+def _use(quota: Mapping[str, Any]) -> str:
+    return f"{quota['used_bytes'] // MIB} of {quota['quota_bytes'] // MIB} MiB"
+
+
+def _origin(quota: Mapping[str, Any]) -> str:
+    return f"set on {quota['master']}" if quota["is_set"] else f"by the memory of {quota['master']}"

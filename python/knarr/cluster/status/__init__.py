@@ -1,0 +1,1 @@
+"""What `knarr status` reports. `host_status.py` gathers the other modules' results."""

@@ -1,0 +1,34 @@
+"""The backends of the audit log in `knarr status`."""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Final
+
+from knarr.cluster.api.admin_client import get
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+
+_HINTS: Final = {"log": "free some space there, or correct its permissions", "webhook": "check that server"}
+
+
+def backends(config: Config) -> list[dict[str, Any]]:
+    """The state of this master's backends; empty if its server does not respond."""
+    response = get(config, "/knarr/v1/audit") if config.audit_policy_file else None
+    return list(json.loads(response)["backends"]) if response else []
+
+
+def lines(found: list[dict[str, Any]]) -> list[str]:
+    def line(each: dict[str, Any]) -> str:
+        failing = f": {each['error']}" if each["error"] else ""
+        return f"audit       {each['destination']} ({each['events']} events, {each['lost']} lost){failing}"
+
+    return [line(each) for each in found]
+
+
+def problem(found: list[dict[str, Any]]) -> Refusal | None:
+    for each in found:
+        if each["error"]:
+            message = f"audit events cannot be delivered to {each['destination']}: {each['error']}"
+            return Refusal(message, f"{_HINTS[each['name']]}; events are lost once their queue is full")
+    return None

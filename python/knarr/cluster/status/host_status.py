@@ -1,0 +1,239 @@
+"""`knarr status`: gathers the state of this host, and names the problem that explains the others."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any
+
+from knarr.cluster import address, encryption, store_guard
+from knarr.cluster.api import admin_client
+from knarr.cluster.config import Config
+from knarr.cluster.pki import credentials, host_certificates, key_file, repair_hints, rotation_state
+from knarr.cluster.pod_ranges import shortage
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import startup, store_quota
+from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
+from knarr.cluster.supervision import failures
+from knarr.cluster.supervision.supervisor import called, containerd_of, read_state
+from knarr.kits.system.process import Process
+
+FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
+START = "start it with `knarr up`"
+
+
+def status(config: Config) -> dict[str, Any]:
+    """Roles, pids, memory, addresses, members and health, as printed by `knarr status -o json`."""
+    roles = _roles(config)
+    readyz, why = admin_client.probe(config, "/readyz")
+    ready = readyz == b"ok"
+    members = json.loads(admin_client.get(config, "/knarr/v1/members") or b"{}") if config.master else {}
+    conditions = admin_client.node_conditions(config) if ready else {}
+    problems = {
+        "reason": admin_client.why_not_ready(conditions) if ready else "the API server is not ready",
+        "failingTasks": admin_client.failing_tasks(conditions),
+        "pressures": admin_client.pressures(conditions),
+    }
+    node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
+    cause = next(filter(None, _causes(config, roles["supervisor"]["running"])), None)
+    return {
+        "dataDir": config.data_dir,
+        "server": config.server_url,
+        "node": node | {key: text for key, text in problems.items() if text},
+        "role": config.role,
+        "kubeconfig": config.admin_kubeconfig if config.master else None,
+        "ready": ready,
+        **({"why": why} if why else {}),
+        **({"rejected": True} if why == admin_client.REJECTED else {}),
+        **({"cause": {"message": cause.message, "hint": cause.hint}} if cause else {}),
+        "roles": roles,
+        "certificates": _expiry_dates(config),
+        **({"keyRotation": rotation.stage} if (rotation := _rotation(config)) else {}),
+        "members": members.get("members", []),
+        "masters": master_status.status(config, members.get("members", [])) if ready else [],
+        "cluster": {key: value for key, value in members.items() if key not in ("members", "etcd")},
+        "store": {"url": config.store or "embedded", "members": members.get("etcd") or []},
+        "audit": audit_status.backends(config),
+        "encryption": json.loads(admin_client.get(config, encryption.PATH) or b"{}") if config.master and ready else {},
+        "security": security_status.compare(config, members.get("members", [])),
+        "login": login_status.status(config),
+        "backups": backup_status.status(config),
+        "podRangeShortage": shortage(config) if config.master and ready else None,
+    }
+
+
+def problem(found: dict[str, Any]) -> Refusal | None:
+    """The first problem in the result of `status`; it usually explains the others."""
+    if "cause" in found:
+        return Refusal(**found["cause"])
+    return (
+        _process_problem(found)
+        or _api_problem(found)
+        or store_quota.problem(found["cluster"])
+        or _node_problem(found)
+        or master_status.problem(found["masters"])
+        or _silent_members(found)
+        or security_status.problem(found["security"])
+        or audit_status.problem(found["audit"])
+        or encryption.status_problem(found["encryption"])
+        or backup_status.problem(found["backups"])
+        or login_status.problem(found["login"])
+    )
+
+
+def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
+    """The problems that show as other failures, the most basic first."""
+    yield _address_problem(config, is_running)
+    yield _space_problem(config)
+    yield master_status.clock_problem(config)
+    yield credentials.certificate_problem(config)
+    yield key_file.key_file_problem(config)
+    yield store_guard.local_problem(config)
+    yield master_status.group_problem(config)
+    yield _saved_refusal(config, is_running)
+    if is_running:
+        yield credentials.renewable_problem(config)
+
+
+def _address_problem(config: Config, is_running: bool) -> Refusal | None:
+    if address.is_local(config.node_ip):
+        return None
+    lost = f"{config.node_ip} is not an address of this host any more"
+    if not config.node_ip_detected:
+        hint = f"restore the address, or run {'`knarr down`, then ' * is_running}`knarr up --node-ip auto`"
+        return Refusal(f"{lost}; it was given with --node-ip, so knarr waits for it", hint)
+    current = startup.detected_address(config)
+    if current is None:
+        return Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
+    return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START)
+
+
+def _space_problem(config: Config) -> Refusal | None:
+    for folder in (config.paths.data_dir, config.paths.store):
+        with suppress(OSError):
+            disk = os.statvfs(folder)
+            free = disk.f_frsize * (disk.f_bfree if os.geteuid() == 0 else disk.f_bavail)
+            has_no_inodes = disk.f_files and not disk.f_ffree
+            if has_no_inodes or (disk.f_blocks and free < FULL_BYTES):
+                hint = f"free some space there, but keep every file in {config.paths.store} and {config.paths.pki}"
+                return Refusal(f"the disk of {folder} {'has no inodes left' if has_no_inodes else 'is full'}", hint)
+    return None
+
+
+def _saved_refusal(config: Config, is_running: bool) -> Refusal | None:
+    saved = failures.saved_refusals(config)
+    name = next((each for each in (failures.UP, *config.processes) if each in saved), None)
+    if name is None:
+        return None
+    message, hint = saved[name].message, saved[name].hint
+    if is_running:
+        return Refusal(f"{name} cannot start: {message}", hint)
+    if str(config.paths.pki) in message:  # those files have just passed their check, so somebody has repaired them
+        return None
+    starts = any(command in hint for command in ("knarr up", "knarr join"))
+    return Refusal(f"the last start failed: {message}", hint if starts else f"{hint}; then {START}" if hint else START)
+
+
+def _process_problem(found: dict[str, Any]) -> Refusal | None:
+    down = [name for name, role in found["roles"].items() if not role["running"]]
+    if len(down) == len(found["roles"]):
+        return Refusal("nothing is running here", START)
+    if found.get("rejected"):
+        return Refusal(
+            admin_client.REJECTED, repair_hints.JOIN_AS_MASTER if found["role"] == "master" else repair_hints.JOIN_AGAIN
+        )
+    if down:
+        hint = START if "supervisor" in down else f"see {found['dataDir']}/logs"
+        return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
+    return None
+
+
+def _api_problem(found: dict[str, Any]) -> Refusal | None:
+    for each in found["store"]["members"]:
+        if not each["healthy"]:
+            return Refusal(f"etcd at {each['address']}: {each['problem']}", "see the logs of that etcd")
+    standing = found["cluster"].get("standing", {})
+    if standing.get("removed"):
+        return store_guard.removed()
+    if found["members"] and standing["leader"] is None:
+        hint = (
+            "start the other masters; if their addresses have changed, see `knarr member move --help`."
+            " Only if they are lost for good: `knarr recover --force-new-cluster`"
+        )
+        return Refusal("no majority of the masters responds", hint)
+    if found["ready"]:
+        return None
+    why = found.get("why", "/readyz is not ok")
+    if found["role"] == "master":
+        return Refusal(f"the API server is not ready: {why}", f"see {found['dataDir']}/logs/server.log")
+    hint = f"run `knarr status` on a master. If the masters have new addresses, {repair_hints.JOIN_AGAIN}"
+    return Refusal(f"no master responds: {why}", hint)
+
+
+def _node_problem(found: dict[str, Any]) -> Refusal | None:
+    node, logs = found["node"], f"{found['dataDir']}/logs"
+    for name, role in found["roles"].items():
+        if "starting" in role:  # the Node may still be Ready from an earlier run
+            return Refusal(f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
+    describe = f"kubectl describe node {node['name']}"
+    if node.get("reason") == admin_client.NO_NODE:
+        hint = "register it again with `knarr down`, then `knarr up`; volumes stay"
+        return Refusal(f"the Node {node['name']} was deleted", hint)
+    if not node["ready"]:
+        return Refusal(f"node {node['name']} is not Ready: {node['reason']}", describe)
+    if "pressures" in node:
+        hint = f"free some of that resource; the condition ends a few minutes later. See `{describe}`"
+        return Refusal(f"node {node['name']} has {' and '.join(node['pressures'])}, which keeps pods off it", hint)
+    if "failingTasks" in node:
+        return Refusal(f"node {node['name']} has failing tasks: {node['failingTasks']}", f"see {logs}/agent.log")
+    return None
+
+
+def _silent_members(found: dict[str, Any]) -> Refusal | None:
+    """Masters whose API responds, but from which this leader does not hear."""
+    lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
+    return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
+
+
+def _roles(config: Config) -> dict[str, dict[str, Any]]:
+    state = read_state(config)
+    supervisor = Process.from_json(state.get("supervisor")) or next(iter(called("up", config.data_dir)), None)
+    roles = {"supervisor": described(supervisor, 0)}
+    for name in config.processes:
+        entry = state.get("roles", {}).get(name, {})
+        recorded = Process.from_json(entry)
+        roles[name] = described(recorded or next(iter(called(name, config.data_dir)), None), entry.get("restarts", 0))
+        if recorded and not entry.get("ready"):
+            roles[name]["starting"] = failures.last_words(config.paths.log(name))
+    if config.runtime == "cri" and config.cri is None:
+        roles["containerd"] = described(containerd_of(config), 0)
+    return roles
+
+
+def described(process: Process | None, restarts: int) -> dict[str, Any]:
+    """One role as `knarr status` shows it."""
+    return {
+        "pid": process.pid if process else None,
+        "running": process is not None,
+        "memoryBytes": process.resident_bytes() if process else 0,
+        "cpuSeconds": process.cpu_seconds() if process else 0.0,
+        "restarts": restarts,
+    }
+
+
+def _expiry_dates(config: Config) -> dict[str, str]:
+    """Of the certificates that can be read, the earliest first."""
+    dates = {}
+    for path in sorted(config.paths.pki.glob("*.crt")):
+        with suppress(Refusal, OSError):
+            dates[path.stem] = f"{host_certificates.read_certificate(path).not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
+    return dict(sorted(dates.items(), key=lambda item: item[1]))
+
+
+def _rotation(config: Config) -> rotation_state.Rotation | None:
+    try:
+        return rotation_state.own(config.paths.pki)
+    except OSError:  # the check of the certificates reports it
+        return None

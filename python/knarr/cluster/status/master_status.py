@@ -1,0 +1,113 @@
+"""For `knarr status` and the repairs: asks each master whether it serves, and what its clock says."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from knarr.client.kubeconfig import Connection
+from knarr.client.tunnel import server_time
+from knarr.cluster.api import admin_client, group_record, masters, peers
+from knarr.cluster.config import Config
+from knarr.cluster.pki import repair_hints
+from knarr.cluster.refusal import Refusal
+
+PATH: Final = "/knarr/v1/masters"
+CLOCK_SECONDS_MAX: Final = 60.0  # as at a join
+CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # longer than a master is asked for its group, so that a slow one shows here
+SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
+
+
+def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, str]]:
+    """The name, address and problem of each master. members: used if the server is too old to list the masters."""
+    listed = json.loads(admin_client.get(config, PATH) or b"{}").get("masters")
+    if listed is None:
+        several = members if len(members) > 1 else ()
+        listed = [{"name": each["name"], "address": masters.api_address(each["address"])} for each in several]
+
+    def asked(master: dict[str, str]) -> dict[str, str]:
+        is_own = config.master and master["name"] == config.node_name
+        return master | {
+            "problem": "" if is_own else admin_client.probe_master(config, master["address"], "/readyz")[1]
+        }
+
+    with ThreadPoolExecutor(len(listed) or 1) as pool:
+        return list(pool.map(asked, listed))
+
+
+def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
+    down = [each for each in found if each["problem"]]
+    if not down:
+        return None
+    name = down[0]["name"]
+    return Refusal(
+        "; ".join(f"master {each['name']} is down: {each['problem']}" for each in down),
+        f"run `knarr status` on {name}. Only if it is lost for good: `knarr host remove {name}` on another master",
+    )
+
+
+def group_problem(config: Config) -> Refusal | None:
+    """On a node: whether all masters that respond are of groups that it does not use."""
+    record = None if config.master else group_record.read(config)
+    found = peers.ask(config, masters.known(config)) if record else []
+    if record is None or not found or any(record.group.admits(each.group) for each in found):
+        return None
+    return Refusal(
+        f"no master of this node's {record.group} responds; the one at {found[0].address} is of an earlier group",
+        f"start the master that was recovered or restored last. Only if it is lost for good, {repair_hints.JOIN_AGAIN}",
+    )
+
+
+def clock_problem(config: Config) -> Refusal | None:
+    """A difference between this host's clock and those of all other masters that respond. If one agrees, the others
+    report their own clocks."""
+    others = [each for each in masters.known(config) if not config.master or f"https://{each}" != config.server_url]
+    return _clock_problem(config, _clock_differences(others).values())
+
+
+def refuse_unverified(config: Config, asked: Iterable[str], found: Iterable[peers.Peer]) -> None:
+    """Before a new group is founded: raises Refusal if a master runs that was asked and not found. It is slow, or this
+    host cannot verify its certificate, and it may well be working."""
+    differences = _clock_differences(sorted(set(asked) - {each.address for each in found}))
+    if differences:
+        message = f"a master runs at {', '.join(differences)}, but is too slow or has a certificate that is not trusted"
+        hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If that master is of no use, stop it"
+        raise _clock_problem(config, differences.values()) or Refusal(message, hint)
+
+
+def _clock_differences(addresses: Sequence[str]) -> dict[str, float]:
+    """For each master that responds: how many seconds this host's clock is ahead."""
+
+    async def ask_all() -> list[float | None]:
+        return await asyncio.gather(*map(_seconds_ahead, addresses))
+
+    answers = zip(addresses, asyncio.run(ask_all()), strict=True)
+    return {address: seconds for address, seconds in answers if seconds is not None}
+
+
+def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | None:
+    ahead = min(differences, key=abs, default=0.0)
+    if abs(ahead) <= CLOCK_SECONDS_MAX:
+        return None
+    how = f"{_duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
+    return Refusal(f"this host's clock is {how} that of the {'other ' * config.master}masters", SET_CLOCK)
+
+
+async def _seconds_ahead(address: str) -> float | None:
+    """With a wrong clock no certificate can be verified, so this sends no credentials and serves only a message."""
+    try:
+        theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
+    except (OSError, EOFError, ValueError):
+        return None
+    return time.time() - theirs.timestamp() if theirs else None
+
+
+def _duration(seconds: float) -> str:
+    for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} seconds"

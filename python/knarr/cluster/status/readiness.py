@@ -1,0 +1,89 @@
+"""Waits until a host that starts in the background serves, and says what it still lacks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+
+from knarr.cluster.api.admin_client import REJECTED, node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.config import Config
+from knarr.cluster.pki.repair_hints import JOIN_AGAIN, JOIN_AS_MASTER
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.supervision.failures import last_words, saved_refusals
+from knarr.cluster.supervision.supervisor import containerd_of, read_state, role_of
+from knarr.cluster.waiting import wait_until
+from knarr.kits.deadline import Deadline
+from knarr.kits.system.process import Process
+
+STALL_SECONDS_MAX = 120.0  # for each step; more than the supervisor allows the server, so that its reason arrives first
+REJECTION_CHECK_SECONDS = 3.0
+
+
+def await_ready(
+    config: Config, say: Callable[[str], None], supervisor: Process | None, announced: Callable[[], bool]
+) -> None:
+    """Wait for /readyz, the default ServiceAccount and the Ready node, and report each of them. Raises Refusal.
+
+    announced: whether the supervisor says that all roles serve; raises Refusal if it has ended. Roles that survived
+    another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
+    """
+
+    checked_at = time.monotonic()
+
+    def processes() -> list[Process | None]:
+        return [supervisor, containerd_of(config), *(role_of(config, role) for role in config.processes)]
+
+    def wait(what: str, pending: Callable[[], str]) -> None:
+        def cause() -> str:
+            # Once all roles have served, the supervisor does not end when one refuses to start, but retries it.
+            if announced() and read_state(config).get("announced"):
+                for refusal in saved_refusals(config).values():
+                    raise refusal
+            return pending()
+
+        wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)
+
+    def node() -> str:
+        nonlocal checked_at
+        if cause := next(filter(None, map(starting, config.processes)), ""):
+            if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # then the agent would wait for ever
+                _refuse_if_shut_out(config)
+                checked_at = time.monotonic()
+            return cause
+        return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
+
+    starting = partial(_why_starting, config)
+    if config.master:
+        wait("the API server", lambda: starting("server") or why_unavailable(config, "/readyz"))
+        say(f"API server is ready on {config.server_url}")
+        say(f"kubeconfig is {config.admin_kubeconfig}")
+        account = "/api/v1/namespaces/default/serviceaccounts/default"
+        wait("the default ServiceAccount", lambda: starting("controllers") or why_unavailable(config, account))
+        say("namespace default has its ServiceAccount")
+    wait(f"node {config.node_name} to be Ready", node)
+    say(f"node {config.node_name} is Ready")
+
+
+def _refuse_if_shut_out(config: Config) -> None:
+    """Raises Refusal if this host's clock or certificates keep it from the masters. Its roles go on trying, and so
+    recover when the clock is set."""
+    if not (why := why_unavailable(config, "/readyz")):
+        return
+    from knarr.cluster.pki import credentials  # most starts need no cryptography
+    from knarr.cluster.status import master_status  # most starts need no cryptography
+
+    if problem := master_status.clock_problem(config) or credentials.certificate_problem(config):
+        raise problem
+    if why == REJECTED:
+        raise Refusal(REJECTED, JOIN_AS_MASTER if config.master else JOIN_AGAIN)
+
+
+def _why_starting(config: Config, role: str) -> str:
+    """What a role that does not serve yet is doing; "" if it serves."""
+    entry = read_state(config).get("roles", {}).get(role)
+    if entry is None:
+        return f"{role} has not been started yet"
+    if entry.get("ready") and Process.from_json(entry):
+        return ""
+    return f"{role} is starting: {last_words(config.paths.log(role))}"

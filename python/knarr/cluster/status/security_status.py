@@ -1,0 +1,62 @@
+"""For `knarr status`: which masters have other security settings than this one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.cluster.api.admin_client import send
+from knarr.cluster.config import Config
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import security
+
+PATH: Final = "/knarr/v1/security"
+SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status for long
+
+
+def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
+    """differences: the keys that differ, by master. notCompared: the masters that did not respond."""
+    if len(members) < 2:
+        return {"differences": {}, "notCompared": []}
+    with ThreadPoolExecutor(len(members)) as pool:
+        responses = pool.map(lambda member: _fingerprints(config, member), members)
+        found = dict(zip((member["name"] for member in members), responses, strict=True))
+    ours = security.fingerprints(security.shared(config))
+    keys = {name: security.differing_keys(ours, theirs) for name, theirs in found.items() if theirs is not None}
+    return {
+        "differences": {name: differing for name, differing in keys.items() if differing},
+        "notCompared": [name for name in found if name not in keys],
+    }
+
+
+def lines(compared: dict[str, Any]) -> list[str]:
+    differing = (f"{name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items())
+    silent = (f"{name} could not be compared" for name in compared["notCompared"])
+    return [f"security    {text}" for text in (*differing, *silent)]
+
+
+def problem(compared: dict[str, Any]) -> Refusal | None:
+    for name, keys in compared["differences"].items():
+        return Refusal(
+            f"master {name} differs from this one in {', '.join(keys)}",
+            "give all masters the same settings and files, and restart them one by one",
+        )
+    return None
+
+
+def _fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
+    if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
+        return None
+    host, _, port = member["address"].rpartition(":")
+    try:
+        credentials = [(config.paths.pki / name).read_bytes() for name in ("ca.crt", "admin.crt", "admin.key")]
+        connection = Connection((f"https://{host}:{int(port) - 1}",), credentials[0], credentials[1], credentials[2])
+        return dict(json.loads(send(connection, lambda http: http.request("GET", PATH), SECONDS_MAX))["fingerprints"])
+    except (OSError, ValueError, ConfigError, ConnectionFailed):
+        return None
+    except ApiError as error:
+        return {} if error.code == 404 else None  # a release without these settings has no such route

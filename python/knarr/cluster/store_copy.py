@@ -1,0 +1,146 @@
+"""`knarr store copy`: moves a cluster between its embedded store and an external etcd.
+
+It runs on one stopped master, and changes its settings at the end. The old data stays where it was until then, and
+afterwards as well: embedded data in `store.old`, and data in etcd under its prefix.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import secrets
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster import store_guard
+from knarr.cluster.api import group_record
+from knarr.cluster.api.group_record import Group, Record
+from knarr.cluster.config import Config, load, with_defaults, write_private
+from knarr.cluster.hosts.recovery import begin_group
+from knarr.cluster.pki import raft_ca
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings import store_settings
+from knarr.cluster.settings.validation import checked
+from knarr.cluster.supervision.supervisor import role_of, supervisor_of
+
+Say = Callable[[str], None]
+
+
+def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
+    """Move a cluster. One of source and target is a data directory, the other one an etcd. given: the flags
+    `--store-...`. Raises Refusal."""
+    if source.startswith(store_settings.SCHEME) == target.startswith(store_settings.SCHEME):
+        raise Refusal(
+            "one of --from and --to must be a data directory, and the other one etcd://HOST:PORT", "see --help"
+        )
+    inward = source.startswith(store_settings.SCHEME)
+    config = load(target if inward else source)
+    if not config.master:
+        raise Refusal(f"{config.data_dir} contains a node, which has no data", "run it on a master")
+    if supervisor_of(config) is not None or role_of(config, "server") is not None:
+        raise Refusal(f"the cluster in {config.data_dir} is running", "stop all masters first: `knarr down`")
+    if inward:
+        from_etcd(config, source, given, say)
+    else:
+        to_etcd(config, target, given, say)
+
+
+def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> None:
+    """Copy the embedded store of `config` into etcd, and use that from now on."""
+    from knarr import _core
+
+    if config.store:
+        raise Refusal(f"the cluster in {config.data_dir} already has its data in {config.store}", "leave it there")
+    files: dict[str, Any] = {
+        key: str(Path(value).absolute()) for key, value in given.items() if value and key in store_settings.FILES
+    }
+    prefix = given.get("store_prefix") or config.store_prefix
+    moved = checked(
+        dataclasses.replace(config, store=target, store_prefix=prefix, store_cluster=secrets.token_hex(8), **files)
+    )
+    if problem := store_guard.local_problem(config):
+        raise problem
+    begun = time.monotonic()
+    try:
+        store = _core.Store.open(config.paths.store, checkpoint=store_guard.checkpoint(config))
+        try:
+            records, revision, kept = store.copy(store_settings.connection(moved) | {"known": False})
+        finally:
+            store.close()
+    except OSError as cause:
+        raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
+    earlier = latest_group(config)
+    put_aside(config)
+    # etcd has its own feature level, at which an older version may run and copy the data back
+    (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
+    write_private(moved.paths.external, b"")
+    group_record.write(moved, Record(group_record.successor(moved.store_cluster, earlier)))
+    moved.save()
+    how = "each with its revision" if kept else "with new revisions, because others use this etcd"
+    say(f"{records} records copied and compared in {time.monotonic() - begun:.1f} s, {how}; revision {revision}")
+    say(f"start the cluster with `knarr up`; the old data is in {old(config)}")
+
+
+def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
+    """Copy the data of `config` from etcd into its data directory, and use that from now on."""
+    from knarr import _core
+
+    if not config.store:
+        raise Refusal(f"the cluster in {config.data_dir} has an embedded store", "name the other one with --from")
+    prefix = given.get("store_prefix") or config.store_prefix
+    if set(store_settings.members(config)).isdisjoint(source.removeprefix(store_settings.SCHEME).split(",")):
+        raise Refusal(f"the data of {config.data_dir} is in {config.store}", f"use --from {config.store}")
+    if prefix != config.store_prefix:
+        raise Refusal(f"the data of {config.data_dir} is under {config.store_prefix}", "leave out --store-prefix")
+    begun = time.monotonic()
+    saved = config.paths.run / "copied"
+    saved.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    try:
+        store = _core.Store.connect(store_settings.connection(config))
+        try:
+            others = [each["name"] for each in store.members()[1] if each["name"] != config.node_name]
+            if others:
+                raise Refusal(f"master {', '.join(others)} is running", "stop all masters first: `knarr down`")
+            store.save(saved)
+            put_aside(config)
+            new_id = _core.Store.restore(config.paths.store, saved, config.node_name, config.member_address)
+            restored = _core.Store.open(config.paths.store)
+            try:
+                differs = store.difference(restored)
+            finally:
+                restored.close()
+            if differs is not None:
+                raise Refusal(f"the copy of {differs} differs from the original", "the data in etcd is unchanged")
+            revision, records = store.revision(), store.stats()["cluster"]["keys"]
+        finally:
+            store.close()
+    except OSError as cause:
+        raise Refusal(str(cause), "the data in etcd is unchanged") from None
+    finally:
+        saved.unlink(missing_ok=True)
+    with_defaults(config, store_settings.EXTERNAL).save()
+    begin_group(config, group_record.successor(new_id, latest_group(config)), [])
+    took = f"{time.monotonic() - begun:.1f} s"
+    say(f"{records} records copied and compared in {took}, each with its revision; revision {revision}")
+    say(f"start the cluster with `knarr up`; the old data stays in etcd under {config.store_prefix}")
+
+
+def latest_group(config: Config) -> Group | None:
+    record = group_record.read(config)
+    return None if record is None else record.latest
+
+
+def old(config: Config) -> Path:
+    return config.paths.store.with_name("store.old")
+
+
+def put_aside(config: Config) -> None:
+    """Make room for another store. Raises Refusal, OSError."""
+    if config.paths.external.exists():
+        config.paths.external.unlink()
+        config.paths.store.rmdir()
+        return
+    if old(config).exists():
+        raise Refusal(f"{old(config)} exists from an earlier copy", "delete or move it")
+    config.paths.store.rename(old(config))

@@ -1,0 +1,75 @@
+"""Notices that the host's address or wall clock has changed while its roles run.
+
+The supervisor asks every few seconds. While nothing changes, that costs one bind(2) and two readings of clocks.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import time
+
+from knarr.cluster import address
+from knarr.cluster.config import Config
+from knarr.cluster.pki.prepare import alone, forget_previous_address
+from knarr.cluster.settings import startup
+from knarr.cluster.settings.validation import checked
+
+LOOK_SECONDS = 2.0
+SETTLE_SECONDS = 10.0  # how long a new address must last; a link that comes back with its old one changes nothing
+JUMP_SECONDS_MIN = 60.0  # tokens and certificates tolerate less than this
+
+
+class ClockWatch:
+    """Compares the wall clock with the monotonic one. So a host that wakes from sleep has jumped too."""
+
+    def __init__(self) -> None:
+        self.offset = time.time() - time.monotonic()
+
+    def jump_seconds(self) -> float:
+        """How far the clock has jumped since the last jump, negative if back; 0 if it has not. Small steps add up."""
+        jump = time.time() - time.monotonic() - self.offset
+        if abs(jump) < JUMP_SECONDS_MIN:
+            return 0.0
+        self.offset += jump
+        return jump
+
+
+class AddressWatch:
+    """Decides when a host with a detected address moves to another one."""
+
+    def __init__(self) -> None:
+        self.earlier: set[str] = set()
+        self.candidate: str | None = None
+        self.since = 0.0
+
+    def new_address(self, config: Config, now: float) -> str | None:
+        """The address to move to, once it has lasted. now: monotonic seconds."""
+        candidate = self._candidate(config)
+        if candidate != self.candidate:
+            self.candidate, self.since = candidate, now
+        if candidate is None or now - self.since < SETTLE_SECONDS:
+            return None
+        self.candidate = None
+        self.earlier.add(config.node_ip)
+        return candidate
+
+    def _candidate(self, config: Config) -> str | None:
+        if not config.node_ip_detected:
+            return None
+        if address.is_loopback(config.node_ip) or not address.is_local(config.node_ip):
+            return startup.detected_address(config)
+        # A host that fell back on a second link returns to the first, where the other hosts know it.
+        if any(address.is_local(each) for each in self.earlier - {config.node_ip}):
+            found = startup.detected_address(config)
+            return found if found != config.node_ip and found in self.earlier else None
+        return None
+
+
+def move(config: Config, node_ip: str) -> Config:
+    """Save the settings with a new address. The roles get new certificates after they restart. Raises Refusal,
+    OSError."""
+    moved = checked(dataclasses.replace(config, node_ip=node_ip))
+    with alone(config.paths.data_dir):
+        forget_previous_address(moved)
+        moved.save()
+    return moved

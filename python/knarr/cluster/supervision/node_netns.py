@@ -1,0 +1,111 @@
+"""The network namespace of a cluster's node: the one in which its agent started. `knarr down` may run in another
+one.
+
+The agent writes the namespace's inode number into the data directory, then marks the namespace
+(knarr.network.claim). The number is used to find the namespace again. The mark confirms that it is the right one,
+because the kernel reuses the numbers of deleted namespaces.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from knarr.agent import AgentConfig, node_id, remove_leftovers
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.paths import Paths
+from knarr.cluster.refusal import Refusal
+from knarr.kits.system import netns
+from knarr.network import claim
+
+
+def refuse(config: Config) -> None:
+    """Refuse to start a node if another one uses this namespace, or if this node uses another one. Raises Refusal."""
+    here, inode = netns.own_inode(), recorded(config)
+    if inode not in (None, here) and (there := find(config)) is not None:
+        os.close(there)
+        path = next(iter(netns.mounted(inode or 0)), "")
+        raise Refusal(
+            f"the node of the cluster in {config.data_dir} is in another network namespace, {path or f'net:[{inode}]'}",
+            f"stop it with `knarr down --data-dir {config.data_dir}`, or run this there"
+            + (f": nsenter --net={path} knarr up" if path else ""),
+        )
+    try:
+        claim.refuse(id_of(config), AgentConfig.bridge, holds_cluster, clear)
+    except claim.ClaimError as error:
+        raise Refusal(error.message, error.hint) from None
+
+
+@contextmanager
+def claimed(config: Config) -> Iterator[None]:
+    """Record that this process is the agent of the node in this network namespace. Raises Refusal."""
+    paths = config.paths
+    write_private(paths.node_netns, f"{netns.own_inode()}\n".encode())
+    mark = claim.Mark(id_of(config), config.data_dir)
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(claim.claimed(mark, AgentConfig.bridge, holds_cluster, clear))
+        except claim.ClaimError as error:
+            raise Refusal(error.message, error.hint) from None
+        yield
+
+
+def recorded(config: Config) -> int | None:
+    """The inode of the node's last known namespace; None if no agent has run since `down`."""
+    try:
+        return int(config.paths.node_netns.read_text())
+    except (FileNotFoundError, ValueError):
+        return None
+
+
+def find(config: Config) -> int | None:
+    """A descriptor of the node's network namespace, which the caller must close; None if the namespace is gone or
+    cannot be found."""
+    inode = recorded(config)
+    descriptor = netns.find(inode) if inode is not None else None
+    if descriptor is None:
+        return None
+    with netns.entered(descriptor):
+        mark = claim.marked()
+    if mark is not None and mark.node == id_of(config):
+        return descriptor
+    os.close(descriptor)
+    return None
+
+
+@contextmanager
+def inside(descriptor: int | None) -> Iterator[None]:
+    """Runs in the node's network namespace, or in an empty one if that is gone. The plugins that delete a pod's network
+    need one, and must not see the rules of others."""
+    if descriptor is None:
+        with netns.empty():
+            yield
+        return
+    with netns.entered(descriptor):
+        yield
+
+
+def lost_node(directory: str) -> str:
+    """The id of the node in this network namespace whose data was in that directory and is gone; "" if there is
+    none."""
+    mark = claim.marked()
+    named = mark is not None and claim.Mark(mark.node, directory).text() == mark.text()
+    return mark.node if mark is not None and named and not holds_cluster(directory) else ""
+
+
+def id_of(config: Config) -> str:
+    return node_id(config.data_dir, config.node_name)
+
+
+def holds_cluster(directory: str) -> bool:
+    return Paths(Path(directory)).config.exists()
+
+
+def clear() -> None:
+    """Remove a deleted node's network from the namespace of the current thread."""
+    from knarr.network.remove import remove_network
+
+    remove_leftovers()
+    remove_network()

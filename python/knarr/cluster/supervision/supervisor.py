@@ -1,0 +1,595 @@
+"""`knarr up`: starts the roles, restarts those that end, and stops all on SIGTERM. One thread, which sleeps in
+poll(2).
+
+                 start                     ready line
+     (stopped) ---------> (starting) -------------------> (running)
+         ^                    | ended: again after back-off   | ended: again after back-off
+         |                    | refused: everything stops     |
+         +--------------------+-------------------------------+  SIGTERM, SIGINT
+
+The roles survive the supervisor. If it is killed, the next `knarr up` finds them by the pid and start time in
+run/state.json, and watches them through pidfds as if they were its own children.
+
+When the host's address or clock changes (host_watch.py), all roles restart, and certificates are renewed.
+
+Pods survive the roles. Only when the machine shuts down is the agent first told to stop them.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import select
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.config import Config, write_private
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.supervision import failures, host_watch, notify, systemd
+from knarr.cluster.supervision.failures import last_words
+from knarr.kits.deadline import Deadline
+from knarr.kits.system.log_files import trim
+from knarr.kits.system.paths import socket_dir
+from knarr.kits.system.process import Process, running
+
+ROLES = ("server", "controllers", "agent")
+STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
+SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
+SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
+STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
+BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
+START_TRIES_MAX = 3  # for a role that has never served; more attempts would only keep the caller waiting
+STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
+RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
+RENEWAL_RETRY_SECONDS = 60.0
+RENEWAL_SECONDS_MAX = 600.0  # a check that takes longer is stuck
+
+
+@dataclass(slots=True)
+class Role:
+    """One role and its state. notify: the read end of its pipe while it starts. deadline: for that start."""
+
+    name: str
+    process: Process | None = None
+    pidfd: int | None = None
+    notify: int | None = None
+    child: subprocess.Popen[bytes] | None = None
+    ready: bool = False
+    refused: bool = False
+    deadline: Deadline | None = None
+    started_at: float = 0.0
+    restart_at: float = 0.0
+    backoff: float = BACKOFF_SECONDS_MIN
+    restarts: int = 0
+    said: bytes = field(default=b"", repr=False)
+
+
+class Supervisor:
+    """Runs the roles of one data directory. on_ready is called once, when all of them serve.
+
+    If a role refuses to start before that, everything stops, because the user is waiting for the result. Later it is
+    retried like a role that ended, so that the others are not affected.
+    """
+
+    def __init__(self, config: Config, on_ready: Callable[[], None] = lambda: None) -> None:
+        self.config = config
+        self.roles = {name: Role(name) for name in config.processes}
+        self.stopping = False
+        self.holding = False
+        self.on_ready = on_ready
+        self.announced = False
+        self.lock: int | None = None
+        self.wake: tuple[int, int] | None = None
+        self.renewal: subprocess.Popen[bytes] | None = None
+        self.renewal_at = time.monotonic() + RENEWAL_SECONDS
+        self.renewal_failures = 0
+        self.renews_when_ready = not config.master  # a master checks its certificates before it starts
+        self.clock_watch, self.address_watch = host_watch.ClockWatch(), host_watch.AddressWatch()
+
+    def run(self) -> None:
+        """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
+        self.take_lock()
+        self.watch_signals()
+        failures.forget_refusal(self.config, failures.UP)
+        try:
+            unit = systemd.unit_of(Process.of(os.getpid()))
+            self.adopt(own_cgroup_only=unit is not None)
+            if unit is not None and self.config.real:
+                self.protect_containers(unit)
+            self.start_in_order()
+            while not self.stopping:
+                self.turn()
+        finally:
+            self.stop()
+
+    def take_lock(self) -> None:
+        """Allow only one supervisor per data directory."""
+        self.lock = locked(self.config)
+        if self.lock is None:
+            raise Refusal(
+                f"a cluster already runs in {self.config.data_dir}",
+                "check `knarr status`, or stop it with `knarr down`",
+            )
+        self.config.paths.logs.mkdir(mode=0o700, parents=True, exist_ok=True)
+
+    def watch_signals(self) -> None:
+        reader, writer = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+        self.wake = (reader, writer)
+        signal.set_wakeup_fd(writer)
+
+        def stop(_number: int, _frame: object) -> None:
+            self.stopping = True
+
+        for number in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(number, stop)
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+    def adopt(self, own_cgroup_only: bool = False) -> None:
+        """Adopt the roles that survived an earlier supervisor; stop those that were started with other settings.
+
+        own_cgroup_only: also stop those outside this unit, which lack its limits and end with their login session.
+        """
+        state = read_state(self.config)
+        same = state.get("config") == fingerprint(self.config)
+        for name, role in reversed(self.roles.items()):
+            entry = state.get("roles", {}).get(name)
+            process = Process.from_json(entry)
+            if process is None:
+                continue
+            outside = own_cgroup_only and systemd.cgroup_of(process.pid) != systemd.cgroup_of(os.getpid())
+            # restart a role that was still starting, because nobody reads its pipe any more
+            if outside or not same or not entry.get("ready"):
+                process.end(STOP_SECONDS_MAX[name])
+                continue
+            role.pidfd = process.open()
+            if role.pidfd is None:
+                continue
+            role.process, role.ready = process, True
+            failures.forget_refusal(self.config, name)
+            role.restarts = int(state["roles"][name].get("restarts", 0))
+            role.started_at = time.monotonic()
+        # `knarr status` and `knarr down` find this supervisor in the file; if all roles were adopted, nothing else
+        # would write it
+        self.save_state()
+
+    def protect_containers(self, unit: systemd.Unit) -> None:
+        """Keep systemd from ending containers, or their shims, before the agent has stopped the pods at shutdown."""
+        try:
+            unit.stop_before_containers()
+            systemd.move_here(containerd_and_shims(self.config))
+        except (OSError, Refusal) as cause:
+            report(f"pods may not get their grace period at shutdown: {cause}")
+
+    def start_in_order(self) -> None:
+        """The others need the server, so they are held until it serves."""
+        server = self.roles.get("server")
+        self.holding = server is not None and not server.ready
+        for role in self.roles.values():
+            if role.process is None and not self.stopping:
+                self.start(role)
+        while server is not None and not server.ready and not self.stopping:
+            self.turn()
+        self.announce()
+
+    def release(self) -> None:
+        """Let the held roles continue once the server serves. If it fails at a restart, they run without it."""
+        server = self.roles.get("server")
+        if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
+            return
+        self.holding = False
+        for role in self.roles.values():
+            if role.child is not None and role.child.stdin is not None:
+                role.child.stdin.close()
+                self.begin_deadline(role)
+
+    def follow_host(self) -> None:
+        """Restart the roles if the clock has jumped or the address has changed. That renews their tokens, Leases and
+        timers, and the server's start renews a master's certificates."""
+        jump = self.clock_watch.jump_seconds()
+        has_moved = self.follow_address()
+        if not jump and not has_moved:
+            return
+        if jump:
+            report(f"the clock has jumped by {jump:+.0f} s, restarting the roles")
+        self.stop_renewal()
+        self.stop_roles()
+        if jump and self.config.master:  # the server would refuse a CA that is not valid at the new time
+            self.renewal_at = 0.0
+            self.renew()
+            with suppress(subprocess.TimeoutExpired):
+                if self.renewal is not None:
+                    self.renewal.wait(RENEWAL_RETRY_SECONDS)
+        self.renews_when_ready = not self.config.master
+        self.holding = self.config.master
+        for role in self.roles.values():
+            role.backoff = BACKOFF_SECONDS_MIN
+            if not self.stopping:
+                self.start_again(role)
+
+    def follow_address(self) -> bool:
+        """Returns whether the settings have a new address."""
+        try:
+            if (node_ip := self.address_watch.new_address(self.config, time.monotonic())) is None:
+                return False
+            self.stop_renewal()  # it holds the directory's lock, and has the old address
+            before, self.config = self.config, host_watch.move(self.config, node_ip)
+        except (Refusal, OSError) as cause:
+            report(f"cannot move to a new address, and will try again: {cause}")
+            return False
+        report(f"the address has changed from {before.node_ip} to {node_ip}, restarting the roles")
+        return True
+
+    def start(self, role: Role) -> None:
+        paths = self.config.paths
+        trim(paths.log(role.name))
+        reader, writer = os.pipe2(os.O_CLOEXEC)
+        is_held = self.holding and role.name != "server"
+        environment = os.environ | {notify.VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
+        try:
+            with open(paths.log(role.name), "ab", opener=private) as log:
+                role.child = subprocess.Popen(
+                    [*command(), role.name, "--data-dir", self.config.data_dir],
+                    stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
+                    stdout=log,
+                    stderr=log,
+                    env=environment,
+                    pass_fds=(writer,),
+                    start_new_session=True,
+                )
+        except OSError:
+            os.close(reader)
+            raise
+        finally:
+            os.close(writer)
+        os.set_blocking(reader, False)
+        role.process = Process.of(role.child.pid)
+        role.pidfd = role.process.open() if role.process else None
+        role.notify, role.said, role.ready, role.refused = reader, b"", False, False
+        role.started_at = time.monotonic()
+        if not is_held:
+            self.begin_deadline(role)
+        self.save_state()
+        if role.pidfd is None:
+            self.ended(role)
+
+    def begin_deadline(self, role: Role) -> None:
+        role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
+
+    def start_again(self, role: Role) -> None:
+        """Start a role that has ended; retry later if the machine lacks resources now."""
+        role.restart_at = 0.0
+        try:
+            self.start(role)
+        except OSError as cause:
+            if not self.announced:
+                raise
+            report(f"{role.name} cannot be started: {cause}")
+            role.restart_at = time.monotonic() + BACKOFF_SECONDS_MAX
+
+    def turn(self) -> None:
+        """Wait for the next event and handle it."""
+        poll = select.poll()
+        watched: dict[int, Role] = {}
+        for role in self.roles.values():
+            for descriptor in (role.pidfd, role.notify):
+                if descriptor is not None:
+                    watched[descriptor] = role
+                    poll.register(descriptor, select.POLLIN)
+        if self.wake:
+            poll.register(self.wake[0], select.POLLIN)
+        for descriptor, _ in poll.poll(self.milliseconds_to_next()):
+            if self.wake and descriptor == self.wake[0]:
+                os.read(descriptor, 512)
+                continue
+            role = watched[descriptor]
+            if descriptor == role.notify:
+                self.hear(role)
+            elif descriptor == role.pidfd:
+                self.ended(role)
+        if not self.stopping:
+            self.release()
+            self.follow_host()
+        now = time.monotonic()
+        for role in self.roles.values():
+            if role.process is None and role.restart_at and role.restart_at <= now and not self.stopping:
+                self.start_again(role)
+            self.check_progress(role)
+        for name in ("supervisor", *self.roles):
+            trim(self.config.paths.log(name))
+        trim(containerd_dir(self.config) / "containerd.log")
+        self.renew()
+        self.announce()
+
+    def check_progress(self, role: Role) -> None:
+        """Report a role whose start has stalled. Raises Refusal for the first start of the server. The others may be
+        waiting for masters, which can come back at any time."""
+        if role.ready or role.deadline is None or not role.deadline.expired():
+            return
+        log = self.config.paths.log(role.name)
+        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log)}"
+        if role.name == "server" and not self.announced:
+            self.failed(role, Refusal(message, f"see {log}"))
+        report(message)
+        failures.forget_refusal(self.config, role.name)  # it has come further than that
+        self.begin_deadline(role)
+
+    def renew(self) -> None:
+        """From time to time, let a child process check whether certificates are due, so that this process need not load
+        the libraries for it. renewal_at is the time of the next check or, while one runs, its deadline."""
+        now = time.monotonic()
+        if self.renewal is not None:
+            if self.renewal.poll() is None and now < self.renewal_at:
+                return
+            self.renewal.kill()
+            code, self.renewal = self.renewal.wait(), None
+            self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
+            if code:
+                self.renewal_failed(f"the check of the certificates failed with status {code}, and will be repeated")
+        if now < self.renewal_at:
+            return
+        self.renewal_at = now + RENEWAL_SECONDS_MAX
+        arguments = [*command(), "certs", "renew", "--due", "--data-dir", self.config.data_dir]
+        try:
+            self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        except OSError as cause:
+            self.renewal_failed(f"cannot check the certificates: {cause}")
+
+    def renewal_failed(self, message: str) -> None:
+        """The agent shows the count in its metrics."""
+        report(message)
+        self.renewal_failures += 1
+        with suppress(OSError):  # the disk may be full
+            write_private(self.config.paths.renewal_failures, b"%d" % self.renewal_failures)
+
+    def announce(self) -> None:
+        if not all(role.ready for role in self.roles.values()):
+            return
+        if self.renews_when_ready:
+            self.renews_when_ready, self.renewal_at = False, time.monotonic()
+        if not self.announced:
+            self.announced = True
+            self.save_state()
+            self.on_ready()
+
+    def milliseconds_to_next(self) -> float:
+        times = [role.restart_at for role in self.roles.values() if role.restart_at]
+        times.append(self.renewal_at)
+        if self.renewal is not None or not all(role.ready for role in self.roles.values()):
+            times.append(time.monotonic() + 1.0)
+        return max(0.0, min([host_watch.LOOK_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
+
+    def hear(self, role: Role) -> None:
+        """Read the report of a starting role."""
+        if role.notify is None:
+            return
+        try:
+            said = os.read(role.notify, 65536)
+        except BlockingIOError:
+            return
+        role.said += said
+        if said and b"\n" not in role.said:
+            return
+        os.close(role.notify)
+        role.notify = None
+        try:
+            message = json.loads(role.said or b"{}")
+        except ValueError:
+            message = {}
+        if message.get("refused"):
+            role.refused = True
+            self.failed(role, Refusal(message["refused"], message.get("hint", "")))
+            report(f"{role.name} cannot start: {message['refused']}")
+            return
+        role.ready = bool(message.get("ready"))
+        if role.ready:
+            failures.forget_refusal(self.config, role.name)
+        self.save_state()
+
+    def failed(self, role: Role, refusal: Refusal) -> None:
+        """Save why a role cannot start, for `knarr status`. Raises it if the user still waits for the first start."""
+        if not self.announced:
+            failures.forget_refusal(self.config)
+        failures.save_refusal(self.config, role.name, refusal)
+        if not self.announced:
+            raise refusal
+
+    def ended(self, role: Role) -> None:
+        """A role has ended by itself: restart it, with a delay that grows if this happens often."""
+        self.hear(role)
+        has_crashed = not role.ready and not role.refused
+        self.forget(role)
+        if self.stopping:
+            return
+        log = self.config.paths.log(role.name)
+        if not self.announced and role.restarts + 1 >= START_TRIES_MAX:
+            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log)}"
+            self.failed(role, Refusal(message, f"see {log}"))
+        elif self.announced and has_crashed:
+            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log)}", f"see {log}"))
+        ran = time.monotonic() - role.started_at
+        role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
+        role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
+        role.restarts += 1
+        report(f"{role.name} ended, restarting it (see {log})")
+
+    def forget(self, role: Role) -> None:
+        for descriptor in (role.pidfd, role.notify):
+            if descriptor is not None:
+                os.close(descriptor)
+        if role.child is not None:
+            role.child.wait()
+            if role.child.stdin is not None:
+                role.child.stdin.close()
+        role.process = role.pidfd = role.notify = role.child = role.deadline = None
+        role.ready = False
+
+    def stop(self) -> None:
+        """Stop everything but the pods."""
+        self.stopping = True
+        self.stop_renewal()
+        self.stop_pods_at_shutdown()
+        self.stop_roles()
+        self.config.paths.renewal_failures.unlink(missing_ok=True)
+        self.config.paths.state.unlink(missing_ok=True)
+        if self.lock is not None:
+            os.close(self.lock)
+            self.lock = None
+
+    def stop_roles(self) -> None:
+        """The server last, because the others still send it requests when they stop."""
+        for name, role in reversed(self.roles.items()):
+            if role.process is not None:
+                role.process.end(STOP_SECONDS_MAX[name])
+                self.forget(role)
+
+    def stop_renewal(self) -> None:
+        if self.renewal is not None:
+            self.renewal.kill()
+            self.renewal.wait()
+            self.renewal = None
+
+    def stop_pods_at_shutdown(self) -> None:
+        """If the machine shuts down, let the agent stop its pods while the server still runs."""
+        agent = self.roles["agent"].process
+        try:
+            if agent is None or not systemd.shutting_down():
+                return
+        except Refusal as refusal:
+            report(f"leaving the pods running: {refusal.message}")
+            return
+        report("the machine is shutting down, stopping the pods")
+        agent.signal(SHUTDOWN_SIGNAL)
+        if not agent.wait(SHUTDOWN_SECONDS_MAX):
+            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_words(self.config.paths.log('agent'))}")
+
+    def save_state(self) -> None:
+        me = Process.of(os.getpid())
+        state = {
+            "supervisor": me.to_json() if me else None,
+            "announced": self.announced,
+            "config": fingerprint(self.config),
+            "server": self.config.server_url,
+            "roles": {
+                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts}
+                for name, role in self.roles.items()
+                if role.process is not None
+            },
+        }
+        try:
+            write_private(self.config.paths.state, json.dumps(state).encode())
+        except OSError as cause:
+            if not self.announced:
+                raise
+            # the processes continue; those that are not in the file are found by their command line
+            report(f"{self.config.paths.state} cannot be written: {cause.strerror}")
+
+
+def command() -> list[str]:
+    """The command of this installation: the script in the same environment, so that process lists show `knarr ROLE`."""
+    script = os.path.join(os.path.dirname(sys.executable), "knarr")
+    return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]
+
+
+def fingerprint(config: Config) -> str:
+    """The settings with which a role must have been started to be adopted."""
+    return repr(config)
+
+
+def read_state(config: Config) -> dict[str, Any]:
+    """The state file of the running or last supervisor; empty if that stopped properly."""
+    try:
+        state = json.loads(config.paths.state.read_bytes())
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
+        return {}
+    roles = state.get("roles") if isinstance(state, dict) else None
+    fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
+    return state if fits else {}
+
+
+def supervisor_of(config: Config) -> Process | None:
+    """The running supervisor of this data directory, or None."""
+    return Process.from_json(read_state(config).get("supervisor"))
+
+
+def containerd_dir(config: Config) -> Path:
+    return config.paths.agent / "containerd"
+
+
+def containerd_of(config: Config) -> Process | None:
+    """The node's own containerd. It survives its agent, so it may have any parent."""
+    return next(iter(running(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
+
+
+def containerd_and_shims(config: Config) -> list[Process]:
+    """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
+    directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
+    return [*filter(None, [containerd_of(config)]), *running(b"-address", os.fsencode(directory / "containerd.sock"))]
+
+
+def role_of(config: Config, role: str) -> Process | None:
+    """The running process of a role, or None."""
+    return Process.from_json(read_state(config).get("roles", {}).get(role))
+
+
+def called(role: str, directory: str) -> list[Process]:
+    """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
+    not."""
+    found = []
+    for entry in filter(str.isdigit, os.listdir("/proc")):
+        try:
+            words = Path(f"/proc/{entry}/cmdline").read_bytes().split(b"\0")
+        except OSError:
+            continue
+        process = Process.of(int(entry))
+        # python knarr ROLE, python -m knarr ROLE
+        ours = (
+            os.path.basename(words[0]).startswith(b"python")
+            and os.fsencode(role) in words[2:4]
+            and (b"--data-dir", os.fsencode(directory)) in pairwise(words)
+        )
+        if process is not None and ours and process.pid != os.getpid():
+            found.append(process)
+    return found
+
+
+def end_strays(config: Config) -> None:
+    """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
+    the file was lost. The caller must hold the directory's lock."""
+    for name in reversed(ROLES):
+        known = role_of(config, name)
+        for process in called(name, config.data_dir):
+            if process != known and process.has_environment(notify.VARIABLE):
+                process.end(STOP_SECONDS_MAX[name])
+
+
+def locked(config: Config) -> int | None:
+    """The lock of the data directory as a descriptor, or None if another process holds it. The kernel releases it when
+    the process ends."""
+    paths = config.paths
+    paths.run.mkdir(mode=0o700, parents=True, exist_ok=True)
+    descriptor = os.open(paths.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        os.close(descriptor)
+        return None
+    return descriptor
+
+
+def report(text: str) -> None:
+    """Write to the supervisor's log. A full disk or a closed terminal must not stop the cluster."""
+    with suppress(OSError):
+        print(f"knarr: {text}", file=sys.stderr)
+
+
+def private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)

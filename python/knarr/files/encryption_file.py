@@ -1,0 +1,125 @@
+"""A master's key file, an EncryptionConfiguration. The first key is the current one; keys are added, never removed.
+
+A second file, in pki, names the key that must be first. With it, a missing or wrong key is found before the store is
+opened, even if the key file is on a mount that is absent.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from knarr import _core, codec
+from knarr.files import kube_file
+from knarr.files.kube_file import KubeFileError, OneOf, Required, Unsupported
+from knarr.kits.system.paths import write_atomic
+
+NAME: Final = "encryption-config.yaml"
+EXPECTED: Final = "encryption-key.id"
+KEY_BYTES: Final = 32
+HINT: Final = "correct or restore the key file; other masters and backups have a copy. See docs/encryption.md"
+_KIND, _API_VERSION = "EncryptionConfiguration", "apiserver.config.k8s.io/v1"
+_PROVIDER: Final = {
+    "aesgcm": {"keys": Required([{"name": Required(str), "secret": Required(object)}])},
+    "identity": {},
+    **dict.fromkeys(("aescbc", "secretbox", "kms"), Unsupported("use the provider aesgcm")),
+}
+_SHAPE: Final = {
+    "resources": Required([{"resources": Required([OneOf("secrets")]), "providers": Required([_PROVIDER])}])
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """name: only a label in the file. Stored values name a key by its id."""
+
+    secret: bytes = field(repr=False)
+    name: str = field(default="", compare=False)
+
+    @property
+    def id(self) -> str:
+        return _core.Encryption.key_id(self.secret)
+
+
+def read(path: Path) -> list[Key]:
+    """The keys in a file. Raises KubeFileError."""
+    file = kube_file.read(str(path), _KIND, (_API_VERSION,), _SHAPE)
+    if len(file.value["resources"]) > 1:
+        raise file.error(("resources", 1), "only one entry is supported, for secrets")
+    keys = []
+    for index, provider in enumerate(file.value["resources"][0]["providers"]):
+        steps = ("resources", 0, "providers", index)
+        if len(provider) != 1:
+            raise file.error(steps, "must have exactly one provider")
+        if index == 0 and "identity" in provider:
+            raise file.error(steps, "identity cannot be the first provider: encryption cannot be switched off")
+        for position, each in enumerate(provider.get("aesgcm", {}).get("keys", ())):
+            try:
+                secret = base64.b64decode(each["secret"], validate=True)
+            except (TypeError, ValueError):
+                secret = b""
+            if len(secret) != KEY_BYTES:
+                raise file.error((*steps, "aesgcm", "keys", position, "secret"), f"must be {KEY_BYTES} bytes in base64")
+            keys.append(Key(secret, each["name"]))
+    return keys
+
+
+def render(keys: Sequence[Key]) -> bytes:
+    """The content of a file with these keys, each once."""
+    listed = [
+        {"name": key.name or key.id, "secret": base64.b64encode(key.secret).decode()} for key in dict.fromkeys(keys)
+    ]
+    entry = {"resources": ["secrets"], "providers": [{"aesgcm": {"keys": listed}}, {"identity": {}}]}
+    return codec.yaml_dump({"apiVersion": _API_VERSION, "kind": _KIND, "resources": [entry]}).encode()
+
+
+class KeyFile:
+    """The key file of one master. path: None for the default. Methods raise KubeFileError and OSError."""
+
+    def __init__(self, pki: Path, path: str | None) -> None:
+        self.path = pki / NAME if path is None else Path(path)
+        self._expected = pki / EXPECTED
+
+    def load(self) -> list[Key]:
+        """The keys; none if this master has never had any."""
+        expected = self._expected_ids()
+        if not self.path.exists():
+            if expected:
+                raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, but {self.path} is missing")
+            return []
+        keys = read(self.path)
+        if expected and keys[0].id not in expected:
+            why = "is not the first one in" if any(key.id in expected for key in keys) else "is not in"
+            raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, which {why} {self.path}")
+        return keys
+
+    def add(self, keys: Sequence[Key]) -> None:
+        """Save keys behind those that are there."""
+        known = self.load()
+        if not set(keys) <= set(known):
+            self._write([*known, *keys])
+
+    def make_current(self, key: Key) -> None:
+        """Save a key as the first one. After a crash at any point, `load` accepts the file."""
+        known = self.load()
+        if known[:1] != [key]:
+            if expected := self._expected_ids():
+                self._expect(key.id, *expected)
+            self._write([known[known.index(key)] if key in known else key, *known])
+        if self._expected_ids() != [key.id]:
+            self._expect(key.id)
+
+    def _expected_ids(self) -> list[str]:
+        return self._expected.read_text(errors="replace").split() if self._expected.exists() else []
+
+    def _expect(self, *ids: str) -> None:
+        write_atomic(self._expected, "".join(f"{each}\n" for each in dict.fromkeys(ids)).encode(), 0o600)
+
+    def _write(self, keys: Sequence[Key]) -> None:
+        try:
+            write_atomic(self.path.resolve(), render(keys), 0o600)  # a link may lead to another mount
+        except OSError as cause:
+            raise KubeFileError(f"{self.path} cannot be written: {cause.strerror}") from None

@@ -1,0 +1,171 @@
+"""Reads the configuration files of Kubernetes' components, such as an audit Policy. Every error names its line.
+
+A *shape* says which fields a file may have. It is one of:
+
+    str, int, bool    a value of this type           [SHAPE]         a list
+    OneOf("a", "b")   one of these strings           {NAME: SHAPE}   a mapping with at most these fields
+    object            anything                       MapOf(SHAPE)    a mapping with any keys
+
+The shape of a field may be wrapped in `Required`, or be `Unsupported`. A field that is null counts as absent.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from knarr.codec import YamlNode
+from knarr.files.own_files import Builder, FileError, syntax_trees
+
+Steps = tuple[str | int, ...]
+BYTES_MAX: Final = 1 << 20
+_TYPE_NAMES: Final = {str: "a string", int: "a whole number", bool: "true or false", list: "a list", dict: "a mapping"}
+
+
+class KubeFileError(ValueError):
+    """A mistake in a file. The message names the file and the line."""
+
+
+class OneOf:
+    def __init__(self, *choices: str) -> None:
+        self.choices = choices
+
+
+@dataclass(frozen=True, slots=True)
+class MapOf:
+    shape: object
+
+
+@dataclass(frozen=True, slots=True)
+class Required:
+    shape: object
+
+
+@dataclass(frozen=True, slots=True)
+class Unsupported:
+    """A field that Kubernetes has and knarr would not obey."""
+
+    why: str
+
+
+@dataclass(slots=True)
+class KubeFile:
+    """A file's content, and the means to report a mistake in it."""
+
+    path: str
+    root: YamlNode
+    value: dict[str, Any]
+
+    def error(self, steps: Steps, problem: str) -> KubeFileError:
+        """steps: the way to the field, such as ("rules", 0, "level")."""
+        field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps).removeprefix(".")
+        return KubeFileError(f"{self.path}, line {self.root.line_of(steps)}: {field}{': ' if field else ''}{problem}")
+
+    def located(self, message: str) -> KubeFileError:
+        """message: `rules[0].level: ...`"""
+        return KubeFileError(f"{self.path}, line {self.root.line_of(steps_of(message))}: {message}")
+
+    def check(self, steps: Steps, shape: object) -> Any:
+        """A part of the file, checked against a shape. Raises KubeFileError."""
+        part: Any = self.value
+        for step in steps:
+            part = part[step]
+        return self._checked(part, shape, steps)
+
+    def _checked(self, value: Any, shape: object, steps: Steps) -> Any:
+        if isinstance(shape, Required):
+            return self._checked(value, shape.shape, steps)
+        if isinstance(shape, Unsupported):
+            raise self.error(steps, f"is not supported: {shape.why}")
+        if isinstance(shape, OneOf):
+            if value not in shape.choices:
+                raise self.error(steps, f"must be one of {', '.join(shape.choices)}, not {_shown(value)}")
+        elif isinstance(shape, list):
+            self._expect(value, list, steps)
+            return [self._checked(item, shape[0], (*steps, index)) for index, item in enumerate(value)]
+        elif isinstance(shape, MapOf):
+            self._expect(value, dict, steps)
+            return {key: self._checked(item, shape.shape, (*steps, key)) for key, item in value.items()}
+        elif isinstance(shape, dict):
+            return self._fields(value, shape, steps)
+        elif shape is not object:
+            assert isinstance(shape, type)
+            self._expect(value, shape, steps)
+        return value
+
+    def _fields(self, value: Any, shape: Mapping[str, object], steps: Steps) -> dict[str, Any]:
+        self._expect(value, dict, steps)
+        for name in value:
+            if name not in shape:
+                raise self.error((*steps, name), f"unknown field; {_suggestion(name, list(shape))}")
+        given = {name: item for name, item in value.items() if item is not None}
+        for name, inner in shape.items():
+            if isinstance(inner, Required) and given.get(name) in (None, "", []):
+                raise self.error((*steps, name), "is required")
+        return {name: self._checked(item, shape[name], (*steps, name)) for name, item in given.items()}
+
+    def _expect(self, value: Any, expected: type, steps: Steps) -> None:
+        if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
+            quotes = "; put it in quotes" if expected is str and isinstance(value, int | float) else ""
+            raise self.error(steps, f"must be {_TYPE_NAMES[expected]}, not {_shown(value)}{quotes}")
+
+
+def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, object]) -> KubeFile:
+    """Read a file with one object of this kind. shape: its fields besides apiVersion and kind. Raises KubeFileError."""
+    try:
+        roots = syntax_trees(content_of(path))
+        if len(roots) > 1:
+            raise FileError(roots[1].line, f"another YAML document begins; expected one {kind}")
+        if not roots or roots[0].kind != "mapping":
+            raise FileError(roots[0].line if roots else 1, f"expected a mapping with `kind: {kind}`")
+        file = KubeFile(path, roots[0], Builder(on_duplicate=_reject_duplicate).build(roots[0]))
+    except FileError as error:
+        raise KubeFileError(f"{path}, {error}") from None
+    # Checked first: in a file of another kind, all other fields are unknown.
+    for name, choices in (("kind", (kind,)), ("apiVersion", api_versions)):
+        if file.value.get(name) not in choices:
+            found = f", not {_shown(file.value[name])}" if name in file.value else ""
+            raise file.error((name,), f"must be {' or '.join(choices)}{found}")
+    file.value = file.check((), {"apiVersion": str, "kind": str, **shape})
+    return file
+
+
+def content_of(path: str) -> bytes:
+    """The content of a small regular file. Raises KubeFileError."""
+    try:
+        if not stat.S_ISREG(os.stat(path).st_mode):
+            raise KubeFileError(f"{path} is not a regular file")
+        with open(path, "rb") as file:
+            content = file.read(BYTES_MAX + 1)
+    except OSError as cause:
+        raise KubeFileError(f"{path} cannot be read: {cause.strerror}") from None
+    if len(content) > BYTES_MAX:
+        raise KubeFileError(f"{path} is larger than {BYTES_MAX >> 20} MiB")
+    return content
+
+
+def steps_of(message: str) -> Steps:
+    """The way to the field that a message such as `rules[0].level: ...` begins with."""
+    return tuple(name or int(index) for index, name in re.findall(r"\[(\d+)\]|([^.\[]+)", message.partition(": ")[0]))
+
+
+def _reject_duplicate(name: str, line: int) -> None:
+    raise FileError(line, f"{name} is given twice")
+
+
+def _suggestion(name: str, known: list[str]) -> str:
+    import difflib
+
+    similar = difflib.get_close_matches(name, known, 1)
+    return f"did you mean {similar[0]}?" if similar else f"the fields here are {', '.join(known)}"
+
+
+def _shown(value: Any) -> str:
+    if isinstance(value, list | dict):
+        return _TYPE_NAMES[list if isinstance(value, list) else dict]
+    return json.dumps(value)

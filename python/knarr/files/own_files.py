@@ -1,0 +1,108 @@
+"""Reads knarr's own files: the configuration, scenarios, registries.yaml and the scheduler's configuration.
+
+The syntax is that of manifests (documents.py). But these files keep their released meaning, and their errors name a
+line, so they are built from the syntax tree. As in the YAML specification, a mapping's own key wins over a merged one.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Final
+
+from knarr.codec import YamlError, YamlNode, yaml_nodes
+from knarr.files.documents import to_utf8
+
+YAML_TAG: Final = "tag:yaml.org,2002:"
+_NULLS: Final = ("", "~", "null", "Null", "NULL")
+
+
+class FileError(ValueError):
+    """A mistake in a file, whose name the caller adds."""
+
+    def __init__(self, line: int, problem: str) -> None:
+        super().__init__(line, problem)
+        self.line, self.problem = line, problem
+
+    def __str__(self) -> str:
+        return f"line {self.line}: {self.problem}"
+
+
+class Fields(dict[str, Any]):
+    """A mapping that knows the line of each key."""
+
+    def __init__(self) -> None:
+        self.lines: dict[str, int] = {}
+
+
+def syntax_trees(data: bytes) -> list[YamlNode]:
+    """The documents that are not empty. Raises FileError."""
+    data = to_utf8(data)
+    try:
+        return yaml_nodes(data.decode())
+    except UnicodeDecodeError as error:
+        raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
+    except ValueError as error:
+        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())  # from a web page; noticed only lines later
+        if space:
+            raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
+        raise _located(error) from None
+
+
+def _located(error: ValueError) -> FileError:
+    parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
+    assert parts is not None
+    return FileError(int(parts[1] or 1), parts[2])
+
+
+def is_null(node: YamlNode) -> bool:
+    return node.tag == f"{YAML_TAG}null" or (node.plain and node.tag in (None, "!") and node.text in _NULLS)
+
+
+@dataclass(frozen=True, slots=True)
+class Builder:
+    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts.
+    last_merge_wins: among several `<<` in one mapping."""
+
+    scalar: Callable[[YamlNode], Any] = YamlNode.value
+    on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
+    last_merge_wins: bool = False
+
+    def build(self, root: YamlNode) -> Any:
+        """Raises FileError."""
+        try:
+            return self._value(root)
+        except YamlError as error:
+            raise _located(error) from None
+        except RecursionError:
+            raise FileError(root.line, "this is nested too deeply") from None
+
+    def _value(self, node: YamlNode) -> Any:
+        if node.kind == "mapping":
+            return self._mapping(node)
+        return [self._value(item) for item in node.items] if node.kind == "sequence" else self.scalar(node)
+
+    def _mapping(self, node: YamlNode) -> Fields:
+        fields, merged = Fields(), list[YamlNode]()
+        for key, value in node.entries:
+            if key.plain and key.text == "<<":
+                sources = value.items if value.kind == "sequence" else [value]
+                merged = sources + merged if self.last_merge_wins else merged + sources
+                continue
+            if key.kind != "scalar":
+                raise FileError(key.line, "a key must be a text: put a value that begins with `{` in quotes")
+            # In `{a:, b: 1}`, go-yaml takes the colon as part of the key.
+            name = key.text[:-1] if key.plain and key.text.endswith(":") and is_null(value) else self.scalar(key)
+            name = name if isinstance(name, str) else json.dumps(name)
+            if name in fields:
+                self.on_duplicate(name, key.line)
+            fields[name], fields.lines[name] = self._value(value), key.line
+        for source in merged:
+            if source.kind != "mapping":
+                raise FileError(source.line, "`<<` needs a mapping, or a list of mappings")
+            inherited = self._mapping(source)
+            fields.lines = inherited.lines | fields.lines
+            fields.update({name: value for name, value in inherited.items() if name not in fields})
+        return fields

@@ -1,0 +1,50 @@
+"""Reads a KubeSchedulerConfiguration for the core, which validates it, and adds file and line to its errors."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+from knarr.codec import YamlNode
+from knarr.files.kube_file import steps_of
+from knarr.files.own_files import Builder, FileError, syntax_trees
+
+T = TypeVar("T")
+
+#: How a scheduler in a process of its own reaches the server. Files of kube-scheduler usually have them.
+_PROCESS_FIELDS: Final = ("clientConnection", "leaderElection")
+_NOT_A_WEIGHT: Final = re.compile(r'(?<=\.weight: Invalid value: )("(?:[^"\\]|\\.)*"|-?\d*\.\d+|true|false): .*')
+
+
+def configured(
+    path: str | os.PathLike[str] | None, create: Callable[[bytes | None], T], warn: Callable[[str], None] | None = None
+) -> T:
+    """Call `create` with the configuration. warn: for a scheduler without a connection of its own, which ignores the
+    fields about that. Raises ValueError with one line for each mistake, and OSError."""
+    if path is None:
+        return create(None)
+    try:
+        roots = syntax_trees(Path(path).read_bytes())
+        if len(roots) != 1 or roots[0].kind != "mapping":
+            raise FileError(roots[-1].line if roots else 1, "expected one KubeSchedulerConfiguration")
+        fields = Builder().build(roots[0])
+    except FileError as error:
+        raise ValueError(f"{path}, {error}") from None
+    for name in _PROCESS_FIELDS:
+        if warn is not None and fields.pop(name, None) is not None:
+            warn(f"{path}, line {fields.lines[name]}: {name} has no effect, because this scheduler opens no connection")
+    try:
+        return create(json.dumps(fields, ensure_ascii=False).encode())
+    except ValueError as error:
+        lines = (f"{path}, {_located(roots[0], problem)}" for problem in str(error).splitlines())
+        raise ValueError("\n".join(lines)) from None
+
+
+def _located(root: YamlNode, problem: str) -> FileError:
+    """problem: `profiles[0].plugins: ...`"""
+    problem = _NOT_A_WEIGHT.sub(r"\1: must be a whole number, without quotes", problem)
+    return FileError(root.line_of(steps_of(problem)), problem)

@@ -1,0 +1,1 @@
+"""Certificates, PEM files and encrypted files."""

@@ -1,0 +1,1 @@
+"""Processes, memory, files and network namespaces of this machine."""

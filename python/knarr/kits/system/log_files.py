@@ -1,0 +1,39 @@
+"""Log files that another process appends to."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from knarr.kits.system.paths import write_atomic
+
+LOG_BYTES_MAX = 16 << 20
+LINE_BYTES_MAX = 4096
+
+
+def trim(path: Path) -> None:
+    """Empty a log that has more than LOG_BYTES_MAX, and keep its end as NAME.1.
+
+    The writer keeps the file open, so the text is copied and the file truncated, like with logrotate's copytruncate.
+    """
+    try:
+        if path.stat().st_size > LOG_BYTES_MAX:
+            write_atomic(path.with_name(f"{path.name}.1"), _tail(path, 2 * LOG_BYTES_MAX), 0o600, durable=False)
+            os.truncate(path, 0)
+    except OSError:  # the file does not exist, or the disk is full; try again later
+        return
+
+
+def last_line(path: Path) -> str:
+    """The last line of a log, for the user who waits for its writer."""
+    try:
+        text = _tail(path, LINE_BYTES_MAX).decode(errors="replace")
+    except OSError:
+        text = ""
+    return text.strip().rpartition("\n")[2].strip() or "its log is empty"
+
+
+def _tail(path: Path, size: int) -> bytes:
+    with path.open("rb") as file:
+        file.seek(max(0, os.fstat(file.fileno()).st_size - size))
+        return file.read()

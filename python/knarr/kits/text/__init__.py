@@ -1,0 +1,1 @@
+"""Parses and prints Kubernetes' names and values."""

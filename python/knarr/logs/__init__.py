@@ -1,0 +1,1 @@
+"""What clients, masters and nodes share about pods' logs: settings, queries and endpoints."""

@@ -1,0 +1,1 @@
+"""The kernel's interfaces: netlink, links, sysctls and tracked connections."""

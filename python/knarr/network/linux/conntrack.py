@@ -1,0 +1,129 @@
+"""Deletes the kernel's records of UDP flows whose endpoint is gone. A TCP connection ends with its endpoint, but a
+UDP flow does not. A client that keeps sending from the same port would be sent to its old endpoint until the record
+is deleted.
+
+It uses netlink, in the network namespace of the current thread. Source: kube-proxy 1.34
+(`pkg/proxy/conntrack/cleanup.go`), `linux/netfilter/nfnetlink_conntrack.h`.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections import ChainMap
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from knarr.network.linux.netlink import ACK, DUMP, NESTED, attribute, attributes, connect, request
+
+Address = tuple[str, int]
+Targets = Mapping[Address, Collection[Address]]
+"""Endpoints by the address and port that clients use; "" is any address of the node."""
+
+UDP = 17
+GET, DELETE = 0x101, 0x102
+ORIGINAL, REPLY = 1, 2  # tuples of a flow
+STATUS, SEEN_REPLY, SOURCE_NAT = 3, 0x2, 0x10  # an attribute of a flow, and its bits
+IP, PROTO = 1, 2  # parts of a tuple
+SOURCE, DESTINATION = 1, 2  # addresses of IP
+NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
+
+
+@dataclass(frozen=True, slots=True)
+class Flow:
+    """sent_to: the client's destination; answered_by: the chosen endpoint, or the same if there was none. original: the
+    attribute that identifies the flow for the kernel. stranded: it has had no reply and is not masqueraded, like a flow
+    that began while our rules were missing."""
+
+    sent_to: Address
+    answered_by: Address
+    original: bytes = b""
+    client: str = ""
+    stranded: bool = False
+
+
+def is_udp(key: str) -> bool:
+    """Whether a key of the table's maps is for UDP: `10.96.0.5 . udp . 53 ...` or `udp . 30053 ...`."""
+    return "udp" in key and "udp" in key.split(" . ", 2)[:2]
+
+
+class UdpTargets:
+    """The UDP endpoints in the maps of the table. A change costs only as much as the ports that it affects."""
+
+    def __init__(self) -> None:
+        self._elements: dict[Address, dict[str, str]] = {}
+        self._targets: dict[Address, Collection[Address]] = {}
+
+    def update(
+        self, deleted: Iterable[tuple[str, str]], added: Iterable[tuple[str, str, str]], replaced: bool = False
+    ) -> Targets:
+        """Takes the map, key and value of elements. Returns all targets, also the ports that have just lost their last
+        endpoint; nothing if none has changed."""
+        changed = set(self._elements if replaced else ())
+        if replaced:
+            self._elements = {}
+        for name, key in deleted:
+            if destination := _destination(name, key):
+                del self._elements[destination][key]
+                changed.add(destination)
+        for name, key, value in added:
+            if destination := _destination(name, key):
+                self._elements.setdefault(destination, {})[key] = value
+                changed.add(destination)
+        gone: dict[Address, Collection[Address]] = {}
+        for destination in changed:
+            if elements := self._elements.get(destination):
+                ends = (value.split(" . ") for value in elements.values())
+                self._targets[destination] = {(address, int(port)) for address, port in ends}
+            else:
+                self._elements.pop(destination, None)
+                del self._targets[destination]
+                gone[destination] = ()
+        return ChainMap(self._targets, gone) if changed else {}
+
+
+def _destination(name: str, key: str) -> Address | None:
+    """Where clients send to, for an element with a UDP endpoint."""
+    if name not in ("endpoints", "node_endpoints") or not is_udp(key):
+        return None
+    words = key.split(" . ")
+    return (words[0], int(words[2])) if name == "endpoints" else ("", int(words[1]))
+
+
+def stale(flow: Flow, wanted: Targets) -> bool:
+    """Whether its endpoint no longer belongs to the Service that its client uses."""
+    ends = wanted.get(flow.sent_to)
+    if ends is None and (flow.answered_by != flow.sent_to or flow.stranded):
+        ends = wanted.get(("", flow.sent_to[1]))
+    return ends is not None and flow.answered_by not in ends
+
+
+def forget(is_stale: Callable[[Flow], bool]) -> int:
+    """Delete the stale flows in the kernel; returns their number. Raises OSError."""
+    with connect() as kernel:
+        found = [flow for flow in flows(request(kernel, GET, DUMP)) if is_stale(flow)]
+        for flow in found:
+            try:
+                list(request(kernel, DELETE, ACK, flow.original))
+            except FileNotFoundError:
+                continue  # it timed out just now
+    return len(found)
+
+
+def flows(entries: Iterable[bytes]) -> Iterator[Flow]:
+    """The UDP flows among the kernel's entries, which are given as attributes."""
+    for entry in entries:
+        tuples = dict(attributes(entry))
+        original, reply = _end(tuples[ORIGINAL], DESTINATION), _end(tuples[REPLY], SOURCE)
+        if original and reply and (client := _end(tuples[ORIGINAL], SOURCE)):
+            stranded = not int.from_bytes(tuples[STATUS]) & (SEEN_REPLY | SOURCE_NAT)
+            yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
+
+
+def _end(value: bytes, which: int) -> Address | None:
+    """The source or the destination of a tuple; None if it is not UDP."""
+    parts = dict(attributes(value))
+    address, proto = dict(attributes(parts[IP])), dict(attributes(parts[PROTO]))
+    if proto[NUMBER][0] != UDP or which not in address:
+        return None
+    port = proto[SOURCE_PORT if which == SOURCE else DESTINATION_PORT]
+    return socket.inet_ntoa(address[which]), int.from_bytes(port)

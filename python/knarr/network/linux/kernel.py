@@ -1,0 +1,64 @@
+"""The kernel modules and sysctls that the node's network needs, in the network namespace of the current thread."""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+
+from knarr.network.linux.links import run
+
+log = logging.getLogger("knarr.network")
+
+MODULES = {
+    "br_netfilter": "Services and network policies between pods of one node",
+    "bridge": "the pod network",
+    "veth": "the pod network",
+    "nf_tables": "Services and network policies",
+    "nf_conntrack": "Services and network policies",
+    "nf_nat": "Services and masquerading",
+    "vxlan": "tunnels to other nodes",
+}
+"""What each module is needed for. The kernel loads all but br_netfilter on demand."""
+BRIDGE_FILTER = "net.bridge.bridge-nf-call-iptables"
+"""Without it, the bridge passes a reply from a pod of the same node on without undoing the Service's DNAT."""
+SYSCTLS = {"net.ipv4.ip_forward": "1", BRIDGE_FILTER: "1"}
+HINT = "install kmod and the kernel's modules, run `modprobe br_netfilter`, and check that /proc/sys is writable"
+SYSCTL_DIR = Path("/proc/sys")
+# The defaults of kube-proxy.
+CONNECTIONS_PER_CPU, CONNECTIONS_MIN = 32768, 131072
+
+
+def configure() -> None:
+    """Load br_netfilter and set the sysctls that differ. Raises OSError."""
+    for name, value in SYSCTLS.items():
+        path = sysctl_path(name)
+        if name == BRIDGE_FILTER and not path.exists():
+            load_module("br_netfilter")
+        if path.read_text().strip() != value:
+            path.write_text(value)
+            log.info("sysctl set: name=%s value=%s", name, value)
+    raise_connection_limit()
+
+
+def sysctl_path(name: str) -> Path:
+    return SYSCTL_DIR.joinpath(*name.split("."))
+
+
+def load_module(name: str) -> None:
+    """Raises OSError."""
+    done = run("modprobe", name)
+    if done.returncode:
+        raise OSError(f"`modprobe {name}` failed: {done.stderr.strip()}")
+
+
+def raise_connection_limit() -> None:
+    """The kernel's default can be as low as 8,192 tracked connections. A higher limit than ours stays."""
+    path = sysctl_path("net.netfilter.nf_conntrack_max")
+    desired = max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN)
+    try:
+        if 0 < int(path.read_text()) < desired:
+            path.write_text(str(desired))
+    except OSError as error:
+        # It appears with the first NAT rule, and only the machine's first network namespace may change it.
+        log.debug("could not raise the limit of tracked connections: error=%s", error)

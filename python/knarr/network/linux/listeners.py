@@ -1,0 +1,85 @@
+"""The addresses of this host, and the ports that its programs listen on, in the current thread's network namespace.
+
+Source: proc_net_tcp, rtnetlink(7).
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from contextlib import suppress
+from ipaddress import IPv6Address, ip_address
+from itertools import takewhile
+from pathlib import Path
+from typing import NamedTuple
+
+from knarr.network.linux import netlink
+
+TABLES = Path("/proc/thread-self/net")
+READ_BYTES = 256
+"""The kernel searches its table of connections until it has filled the buffer."""
+LISTENING = {"tcp": "0A", "udp": "07"}
+"""TCP_LISTEN; a datagram socket that is bound and not connected."""
+GET_ADDRESSES, LOCAL_ADDRESS = 22, 2  # RTM_GETADDR, IFA_LOCAL
+ADDRESS_HEADER = struct.Struct("=B7x")
+
+
+class Socket(NamedTuple):
+    """address: "" for all addresses of the host. protocol: in lower case."""
+
+    address: str
+    protocol: str
+    port: int
+
+    @property
+    def key(self) -> str:
+        """As in the maps of nftables."""
+        return f"{self.address} . {self.protocol} . {self.port}".removeprefix(" . ")
+
+    @property
+    def is_loopback(self) -> bool:
+        return self.address.startswith("127.") or self.address == "::1"
+
+
+def listeners() -> set[Socket]:
+    """Raises OSError."""
+    found: set[Socket] = set()
+    for protocol in LISTENING:
+        for table in (protocol, f"{protocol}6"):
+            with suppress(FileNotFoundError):  # a kernel without IPv6
+                found |= parse_listeners(protocol, _read(protocol, table))
+    return found
+
+
+def parse_listeners(protocol: str, table: str) -> set[Socket]:
+    """table: the text of /proc/net/tcp or a similar file."""
+    rows = (line.split() for line in table.splitlines()[1:])
+    bound = (fields[1].split(":") for fields in rows if fields[3] == LISTENING[protocol])
+    return {Socket(_address(words), protocol, int(port, 16)) for words, port in bound}
+
+
+def _address(words: str) -> str:
+    """words: of 32 bits each, in the machine's byte order."""
+    address = ip_address(b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8)))
+    if isinstance(address, IPv6Address):
+        address = address.ipv4_mapped or address
+    return "" if address.is_unspecified else str(address)
+
+
+def _read(protocol: str, table: str) -> str:
+    """TCP's listeners come first. After them, a master has a line for each node's connections."""
+    with (TABLES / table).open("rb", buffering=READ_BYTES) as file:
+        header = file.readline()
+        lines = takewhile(lambda line: line.split()[3] == b"0A", file) if protocol == "tcp" else file
+        return b"".join((header, *lines)).decode()
+
+
+def local_addresses() -> set[str]:
+    """The IPv4 addresses of all links. Raises OSError."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        return {
+            socket.inet_ntoa(value)
+            for _, body in netlink.exchange(kernel, GET_ADDRESSES, netlink.DUMP, ADDRESS_HEADER.pack(socket.AF_INET))
+            for kind, value in netlink.attributes(body[ADDRESS_HEADER.size :])
+            if kind == LOCAL_ADDRESS
+        }

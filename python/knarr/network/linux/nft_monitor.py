@@ -1,0 +1,80 @@
+"""Notices when another program changes one of our nftables tables, without listing them.
+
+The kernel announces each changed table, chain, rule and element, and ends each transaction with a new generation
+number. So a check costs one system call while nothing changes, however large the tables are. Source:
+`linux/netfilter/nf_tables.h`.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from knarr.network.linux import netlink
+
+GROUP = 1 << 6  # NFNLGRP_NFTABLES
+NEW_GENERATION, GET_GENERATION = 0xA0F, 0xA10
+TABLE_NAME = GENERATION_ID = 1  # attributes
+FAMILIES = {1: "inet", 2: "ip", 7: "bridge"}
+QUEUE_BYTES = 4 << 20
+"""Room for the announcements of some 30,000 elements. If any are lost, all tables count as changed."""
+
+
+class Monitor:
+    """Watches the network namespace of the thread that creates it. Tables are named with their family: "ip knarr"."""
+
+    def __init__(self) -> None:
+        self._intact: set[str] = set()
+        self._requests, self._announcements = netlink.connect(), netlink.connect()
+        for each in (self._requests, self._announcements):
+            weakref.finalize(self, each.close)
+        netlink.subscribe(self._announcements, GROUP, QUEUE_BYTES)
+
+    def is_intact(self, table: str) -> bool:
+        """Whether we have loaded or checked the table, and nobody else has changed it since."""
+        self._invalidate(self._transactions())
+        return table in self._intact
+
+    def set_intact(self, table: str, intact: bool) -> None:
+        (self._intact.add if intact else self._intact.discard)(table)
+
+    @contextmanager
+    def own_transaction(self, table: str, replaces: bool) -> Iterator[None]:
+        """Encloses one transaction of ours. replaces: it loads the whole table."""
+        generation = self._generation()
+        self._invalidate(self._transactions())
+        yield
+        if replaces:
+            self._intact.add(table)
+        seen = self._transactions()
+        if self._generation() != generation + 1:
+            self._invalidate(None if seen is None else seen - Counter([table]))
+
+    def _invalidate(self, changed: Counter[str] | None) -> None:
+        self._intact = set() if changed is None else self._intact - changed.keys()
+
+    def _generation(self) -> int:
+        (response,) = netlink.request(self._requests, GET_GENERATION, netlink.ACK)
+        return int.from_bytes(dict(netlink.attributes(response))[GENERATION_ID])
+
+    def _transactions(self) -> Counter[str] | None:
+        """How many transactions have changed each table since the last call; None if announcements were lost."""
+        announcements = netlink.announcements(self._announcements)
+        if announcements is None:
+            return None
+        changes: set[tuple[int, str]] = set()
+        transaction = 0
+        for kind, body in announcements:
+            if kind == NEW_GENERATION:
+                transaction += 1
+            else:
+                changes.add((transaction, table_of(body)))
+        return Counter(table for _, table in changes)
+
+
+def table_of(announcement: bytes) -> str:
+    attributes = netlink.attributes(announcement[netlink.FAMILY.size :])
+    name = next((value for kind, value in attributes if kind == TABLE_NAME), b"").rstrip(b"\0")
+    return f"{FAMILIES.get(announcement[0], '')} {name.decode(errors='replace')}"

@@ -1,0 +1,1 @@
+"""Routes and tunnels to the pods of other nodes."""

@@ -1,0 +1,32 @@
+"""Notices changes of links, addresses and routes, so that a periodic check need not start `ip` while there are none."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable
+from functools import cached_property
+
+from knarr.network.linux import netlink
+from knarr.network.pod_routes import rtnetlink
+
+QUEUE_BYTES = 64 << 10
+"""Small, because lost announcements count as a change too."""
+
+
+class LinkMonitor:
+    """Watches the network namespace of the thread that first uses it. groups: those of `rtnetlink`."""
+
+    def __init__(self, groups: int) -> None:
+        self._groups = groups
+        self._checked: tuple[object] | None = None
+
+    @cached_property
+    def _announcements(self) -> socket.socket:
+        return rtnetlink.subscribe(self, self._groups, QUEUE_BYTES)
+
+    def check_if_changed(self, check: Callable[[], None], desired: object = None) -> None:
+        """Call `check`, unless it has succeeded for the same `desired`, and the kernel has announced nothing since."""
+        if netlink.announcements(self._announcements) != [] or self._checked != (desired,):
+            self._checked = None
+            check()
+            self._checked = (desired,)

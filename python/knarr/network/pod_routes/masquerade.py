@@ -1,0 +1,105 @@
+"""Masquerades traffic that leaves the pod network: it gets the node's address, because nobody outside knows the
+pods' addresses. Traffic from outside that goes through a tunnel to another node gets this node's address too, so
+that the replies return through the tunnel.
+
+There is one table per bridge, with the bridge's name. The bridge plugin's own option (ipMasq) would run iptables
+several times whenever a pod starts or stops, which delays the start by some 75 ms.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Sequence
+
+from knarr.network.elements import Difference, Elements
+from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, forget_flows
+from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.pod_routes.routes import TUNNEL
+
+MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
+
+
+def rules(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> str:
+    """The table for the node's ranges, replacing the existing one. cluster_cidr: the ranges of all pods. Pure.
+
+    Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
+    starts.
+    """
+    lines = []
+    for cidr in cidrs:
+        version = ipaddress.ip_network(cidr).version
+        family = "ip" if version == 4 else "ip6"
+        whole = cluster_cidr if version == 4 else cidr
+        inside = f"{{ {whole}, {MULTICAST[version]} }}"
+        lines.append(f"{family} saddr {cidr} {family} daddr != {inside} masquerade")
+    table, tunnel = f"table inet {bridge}", f'oifname "{TUNNEL}"'
+    return "\n".join(
+        [
+            table,
+            f"delete {table}",
+            f"{table} {{",
+            LOOPBACK_GUARD,  # the table of Services has it too, but may come after the first pod
+            "chain postrouting {",
+            "type nat hook postrouting priority srcnat;",
+            *lines,
+            f"{tunnel} ip saddr != {{ {cluster_cidr} }} masquerade",
+            "}",
+            "chain segments {",
+            "type filter hook postrouting priority mangle;",
+            f"{tunnel} tcp flags syn tcp option maxseg size set rt mtu",
+            "}",
+            "}",
+        ]
+    )
+
+
+class MasqueradeTable(ClusterTable):
+    """Keeps the table of a bridge in the kernel."""
+
+    family = "inet"
+
+    def __init__(self, nft: Nft, bridge: str, cluster_cidr: str) -> None:
+        super().__init__(nft, cluster_cidr)
+        self.name = bridge
+        self._cidrs: Sequence[str] = ()
+
+    def base(self) -> list[str]:
+        return [rules(self.name, self._cidrs, self.cluster_cidr)]
+
+    def changed(self, changes: Difference, replaced: bool) -> None:
+        """A UDP flow that left the pod network while the table was missing would never be masqueraded."""
+        ranges = networks(self.cluster_cidr)
+
+        def is_pod(address: str) -> bool:
+            return any(ipaddress.ip_address(address) in each for each in ranges)
+
+        forget_flows(lambda flow: flow.stranded and is_pod(flow.client) and not is_pod(flow.answered_by[0]))
+
+    def configure(self, cidrs: Sequence[str]) -> None:
+        """Raises NftError."""
+        if cidrs != self._cidrs:
+            self._cidrs, self.loaded = cidrs, False
+        self.apply(Elements())
+
+
+def exists(bridge: str) -> bool:
+    """Raises NftError."""
+    return f"table inet {bridge}" in run("list tables").splitlines()
+
+
+def load(bridge: str, cidrs: Sequence[str], cluster_cidr: str) -> None:
+    """Load the table into the kernel, in this network namespace. Raises NftError."""
+    run(rules(bridge, cidrs, cluster_cidr))
+
+
+def remove(bridge: str) -> None:
+    """Delete the table. Does nothing if it does not exist. Raises NftError."""
+    run(f"table inet {bridge}\ndelete table inet {bridge}")
+
+
+def run(commands: str) -> str:
+    nft = Nft()
+    try:
+        return nft.run(commands)
+    finally:
+        nft.close()

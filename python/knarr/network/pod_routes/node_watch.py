@@ -1,0 +1,68 @@
+"""Watches the Nodes, and passes those that have changed to the router of `routing.py`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch
+from knarr.network.pod_routes.routes import VXLAN_PORT, Peer, peer_of
+from knarr.network.pod_routes.routing import Router
+from knarr.network.reconcile import reconcile
+from knarr.network.services import Key
+from knarr.network.values import Warn
+from knarr.network.watches import Record, Watch
+
+NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
+FIELDS = ("spec.podCIDR", "spec.podCIDRs", "status.addresses")
+HINT = f"check the link with the node's address; tunnels need the module vxlan and UDP port {VXLAN_PORT}"
+
+
+class PodRoutes:
+    """The routes from one node to all others' pods. cluster_cidr: the ranges of all pods. on_node: also gets each
+    changed Node by name, or None for a deleted one."""
+
+    def __init__(
+        self,
+        client: Client,
+        record: Record,
+        node: str,
+        cluster_cidr: str,
+        always_tunnel: bool,
+        on_node: Callable[[str, dict[str, Any] | None], None] = lambda _name, _node: None,
+    ) -> None:
+        self._on_node = on_node
+        self._router, self._cluster_cidr = Router(node, always_tunnel), cluster_cidr
+        self._pending: dict[str, Peer | None] = {}
+        self._changed = Latch()
+        self.nodes = Watch(client, NODES, record, self._changed, self._put, self._remove, changed_fields=FIELDS)
+
+    def set_cluster_cidr(self, cluster_cidr: str) -> None:
+        self._cluster_cidr = cluster_cidr
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Until cancelled. The caller runs the informer of `nodes`."""
+        await self.nodes.informer.synced.wait()
+        await reconcile(self.step, HINT, self._changed)
+
+    async def step(self) -> None:
+        """Bring the kernel up to date. Raises OSError."""
+        changed, self._pending = self._pending, {}
+        try:
+            skipped = await asyncio.to_thread(self._router.apply, changed, self._cluster_cidr)
+        except BaseException:
+            self._pending = changed | self._pending
+            raise
+        reasons = {("", name): f"there is no route to this node's pods: {why}" for name, why in skipped.items()}
+        self.nodes.report_conflicts(reasons)
+
+    def _put(self, node: dict[str, Any], warn: Warn) -> None:
+        self._on_node(node["metadata"]["name"], node)
+        self._pending[node["metadata"]["name"]] = peer_of(node, warn)
+
+    def _remove(self, key: Key) -> None:
+        self._on_node(key[1], None)
+        self._pending[key[1]] = None

@@ -1,0 +1,203 @@
+"""Keeps the kernel's routes as `routes.py` computes them, in the network namespace of the current thread.
+
+Usually only the entries of changed nodes are written. The kernel announces every change of a route, a neighbour or a
+link. All entries are read and compared only if an announcement contradicts the desired state, or was lost.
+"""
+
+from __future__ import annotations
+
+import logging
+import socket
+import threading
+import time
+from collections.abc import Mapping
+from functools import cached_property
+from ipaddress import IPv4Network
+from typing import Any
+
+from knarr.network.linux import netlink
+from knarr.network.linux.links import batch, ip, ip_json
+from knarr.network.merging import Maps, Merged, compare
+from knarr.network.pod_routes import rtnetlink
+from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.pod_routes.routes import (
+    FORWARDS,
+    PROTOCOL,
+    ROUTES,
+    TUNNEL,
+    TUNNEL_BYTES,
+    VXLAN_ID,
+    VXLAN_PORT,
+    Here,
+    Peer,
+    entries_of,
+    hardware_address,
+    ordered,
+    why_unroutable,
+)
+
+log = logging.getLogger("knarr.network")
+
+QUEUE_BYTES = 2 << 20
+"""Room for some thousand announcements."""
+RESYNC_SECONDS = 600.0
+"""All entries are also compared at this interval, in case the kernel has removed one silently."""
+
+
+class Router:
+    """The routes of the node with this name."""
+
+    def __init__(self, node: str, always_tunnel: bool) -> None:
+        self._node, self._always_tunnel = node, always_tunnel
+        self._lock = threading.Lock()  # the thread of a cancelled task may still be here
+        self._peers: dict[str, Peer] = {}
+        self._here: Here | None = None
+        self._cluster: list[IPv4Network] = []
+        self._desired: Merged[str] = Merged()
+        self._skipped: dict[str, str] = {}
+        self._tunnel = 0
+        self._in_sync = False
+        self._resync_at = 0.0
+        self._alone = False
+
+    @cached_property
+    def _announcements(self) -> socket.socket:
+        return rtnetlink.subscribe(self, rtnetlink.GROUPS, QUEUE_BYTES)
+
+    def apply(self, changed: Mapping[str, Peer | None], cluster_cidr: str) -> dict[str, str]:
+        """Take the nodes that have changed (None: it is gone), and bring the kernel up to date. Returns for each node
+        without a route why it has none. Raises OSError."""
+        with self._lock:
+            in_sync, self._in_sync = self._in_sync, False
+            in_sync &= self._kernel_agrees() and time.monotonic() < self._resync_at
+            own, cluster = self._peers.get(self._node), networks(cluster_cidr)
+            for name, peer in changed.items():
+                self._set_peer(name, peer)
+            # A single node needs no link with its address, once the routes to earlier nodes are gone.
+            if self._node not in self._peers or (self._alone and len(self._peers) == 1):
+                return {}
+            self._alone = False
+            in_sync &= own == self._peers[self._node] and cluster == self._cluster
+            if in_sync and bool(self._tunnel) == self._desired.has_entries(FORWARDS):
+                if changes := ordered(self._desired.take() or ()):
+                    rtnetlink.write(changes, self._tunnel)
+                    log.info("routes to other nodes' pods: changed=%d nodes=%d", len(changes), len(self._peers) - 1)
+            else:
+                self._resync(cluster)
+            self._in_sync, self._alone = True, len(self._peers) == 1
+            return dict(self._skipped)
+
+    def _set_peer(self, name: str, peer: Peer | None) -> None:
+        if self._peers.get(name) == peer:
+            return
+        if peer is None:
+            del self._peers[name]
+        else:
+            self._peers[name] = peer
+        self._plan(name)
+
+    def _plan(self, name: str) -> None:
+        self._skipped.pop(name, None)
+        peer, entries = self._peers.get(name), {}
+        if peer is not None and self._here is not None and name != self._node:
+            if why := why_unroutable(self._here, peer, self._cluster):
+                self._skipped[name] = why
+            else:
+                entries = entries_of(self._here, peer)
+        self._desired.put((name,), entries)
+
+    def _resync(self, cluster: list[IPv4Network]) -> None:
+        found = here(self._peers[self._node], self._always_tunnel)
+        if (found, cluster) != (self._here, self._cluster):
+            self._here, self._cluster, self._desired = found, cluster, Merged()
+            for name in self._peers:
+                self._plan(name)
+        self._desired.take()
+        self._tunnel = resync(found, self._desired.whole())
+        self._resync_at = time.monotonic() + RESYNC_SECONDS
+
+    def _kernel_agrees(self) -> bool:
+        """Whether the announcements since the last call lead to the desired state. Our own writes are among them."""
+        announcements = netlink.announcements(self._announcements)
+        if announcements is None:
+            return False
+        latest = {}
+        for kind, body in announcements:
+            # The kernel removes routes silently when their link goes down or loses its address.
+            if kind in (rtnetlink.NEW_ADDRESS, rtnetlink.DELETE_ADDRESS):
+                return False
+            if kind in (rtnetlink.NEW_LINK, rtnetlink.DELETE_LINK):
+                (link,) = rtnetlink.LINK_INDEX.unpack_from(body)
+                if self._here is None or link == self._tunnel or link in self._here.links:
+                    return False
+            elif entry := rtnetlink.entry_of(kind, body, self._tunnel):
+                latest[entry.map, entry.key] = entry.value
+        return all(self._desired.get(*key) == value for key, value in latest.items())
+
+
+def resync(found: Here, desired: Maps[str]) -> int:
+    """Compare all of the kernel's entries with the desired ones, and correct them. Returns the index of the tunnel's
+    link, or 0. Raises OSError."""
+    needs_tunnel = bool(desired.get(FORWARDS))
+    tunnel = ip_json("-details", "address", "show", "dev", TUNNEL)
+    if tunnel and not (needs_tunnel and is_ours(tunnel[0], found)):
+        ip("link", "delete", TUNNEL)
+        tunnel = []
+    if needs_tunnel and not tunnel:
+        try:
+            make_tunnel(found)
+        except OSError:
+            # Nodes of this segment can be reached without it.
+            direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
+            rtnetlink.write(ordered(compare(rtnetlink.read(0), {ROUTES: direct})), 0)
+            raise
+    index = rtnetlink.link_index(TUNNEL)
+    if changes := ordered(compare(rtnetlink.read(index), desired)):
+        rtnetlink.write(changes, index)
+        log.info("routes to other nodes' pods compared with the kernel's: changed=%d", len(changes))
+    return index
+
+
+def here(own: Peer, always_tunnel: bool) -> Here:
+    """The segment of the node's address. Raises OSError if no link has it."""
+    for link in ip_json("-4", "address", "show", "to", f"{own.address}/32"):
+        for each in link["addr_info"]:
+            if each.get("local") == str(own.address):
+                segment = IPv4Network((own.address, each["prefixlen"]), strict=False)
+                links = tuple(other["ifindex"] for other in ip_json("-4", "address", "show", "to", str(segment)))
+                return Here(own.address, own.ranges, segment, link["mtu"], always_tunnel, links)
+    raise OSError(f"no link in this network namespace has the node's address, {own.address}")
+
+
+def is_ours(tunnel: dict[str, Any], found: Here) -> bool:
+    """Whether the tunnel link is the same as `make_tunnel` would create."""
+    addresses = {each.get("local") for each in tunnel["addr_info"] if each["family"] == "inet"}
+    data = tunnel.get("linkinfo", {}).get("info_data", {})
+    return (
+        data.get("local") == str(found.address)
+        and "UP" in tunnel["flags"]
+        and tunnel["address"] == hardware_address(found.address)
+        and tunnel["mtu"] == found.mtu - TUNNEL_BYTES
+        and addresses == {str(found.ranges[0].network_address)}
+    )
+
+
+def make_tunnel(found: Here) -> None:
+    """Create the link. It gets the first address of the range, which no pod has. The node itself uses it to talk to
+    pods behind the tunnel."""
+    hardware, mtu = hardware_address(found.address), found.mtu - TUNNEL_BYTES
+    kind = f"vxlan id {VXLAN_ID} local {found.address} dstport {VXLAN_PORT} nolearning"
+    batch(
+        "ip",
+        [
+            f"link add {TUNNEL} address {hardware} mtu {mtu} type {kind}",
+            f"address add {found.ranges[0].network_address}/32 dev {TUNNEL}",
+            f"link set {TUNNEL} up",
+        ],
+    )
+
+
+def remove() -> None:
+    """Delete all of it from this network namespace. Idempotent. Raises OSError."""
+    ip("route", "flush", "proto", str(PROTOCOL))
+    ip("link", "delete", TUNNEL, tolerate="Cannot find device")

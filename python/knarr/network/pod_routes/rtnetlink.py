@@ -1,0 +1,160 @@
+"""Reads, writes and watches the entries of `routes.py` by netlink, in the network namespace of the current thread.
+
+Source: rtnetlink(7), `linux/rtnetlink.h`, `linux/neighbour.h`.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+import weakref
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from knarr.network.linux import netlink
+from knarr.network.linux.netlink import ACK, DUMP, HEADER, REQUEST, attribute, attributes
+from knarr.network.merging import Change
+from knarr.network.pod_routes.routes import FORWARDS, NEIGHBOURS, PROTOCOL, ROUTES, TUNNEL
+
+NEW_LINK, DELETE_LINK, NEW_ADDRESS, DELETE_ADDRESS = 16, 17, 20, 21
+NEW_ROUTE, DELETE_ROUTE, GET_ROUTE = 24, 25, 26
+NEW_NEIGHBOUR, DELETE_NEIGHBOUR, GET_NEIGHBOUR = 28, 29, 30
+LINK_GROUP, NEIGHBOUR_GROUP, ADDRESS_GROUP, ROUTE_GROUP = 0x1, 0x4, 0x10, 0x40  # the last two for IPv4
+GROUPS = LINK_GROUP | NEIGHBOUR_GROUP | ADDRESS_GROUP | ROUTE_GROUP
+REPLACE = 0x100 | 0x400  # or create
+
+ROUTE = struct.Struct("=BBBBBBBBI")
+MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
+UNIVERSE, ANY_SCOPE = 0, 255
+DESTINATION, LINK, GATEWAY = 1, 4, 5  # attributes of a route
+NEIGHBOUR = struct.Struct("=BxxxiHBB")
+PERMANENT, NO_ARP, SELF = 0x80, 0x40, 0x2
+ADDRESS, HARDWARE = 1, 2  # attributes of a neighbour
+LINK_INDEX = struct.Struct("=4xi")
+"""In the messages about links, addresses and neighbours."""
+REQUESTS_PER_SEND = 64
+"""Their acknowledgements must fit into the socket's buffer."""
+
+
+class Entry(NamedTuple):
+    """value: None if it was deleted, or is not of the kind that we create."""
+
+    map: str
+    key: str
+    value: str | None
+
+
+def connect() -> socket.socket:
+    return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+
+
+def subscribe(owner: object, groups: int, queue_bytes: int) -> socket.socket:
+    """A socket for the kernel's announcements, which is closed with its owner."""
+    made = connect()
+    weakref.finalize(owner, made.close)
+    netlink.subscribe(made, groups, queue_bytes)
+    return made
+
+
+def link_index(name: str) -> int:
+    """0 if there is no such link."""
+    try:
+        return socket.if_nametoindex(name)
+    except OSError:
+        return 0
+
+
+def entry_of(kind: int, body: bytes, tunnel: int) -> Entry | None:
+    """Parse a message; None unless it is about a route of the main table, or about a neighbour of the tunnel."""
+    if kind in (NEW_ROUTE, DELETE_ROUTE):
+        family, prefix, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
+        if (family, table) != (socket.AF_INET, MAIN_TABLE):
+            return None
+        found = dict(attributes(body[ROUTE.size :]))
+        key = f"{socket.inet_ntoa(found.get(DESTINATION, bytes(4)))}/{prefix}"
+        if kind == DELETE_ROUTE or protocol != PROTOCOL:
+            return Entry(ROUTES, key, None)
+        gateway = socket.inet_ntoa(found.get(GATEWAY, bytes(4)))
+        return Entry(ROUTES, key, f"{gateway} {TUNNEL}" if found.get(LINK) == struct.pack("=i", tunnel) else gateway)
+    if kind not in (NEW_NEIGHBOUR, DELETE_NEIGHBOUR):
+        return None
+    family, link, state, *_ = NEIGHBOUR.unpack_from(body)
+    if link != tunnel:
+        return None
+    found = dict(attributes(body[NEIGHBOUR.size :]))
+    if len(found.get(ADDRESS, b"")) != 4:
+        return None
+    address, hardware = socket.inet_ntoa(found[ADDRESS]), found.get(HARDWARE, b"").hex(":")
+    if family == socket.AF_BRIDGE:
+        return Entry(FORWARDS, hardware, address if kind == NEW_NEIGHBOUR else None)
+    return Entry(NEIGHBOURS, address, hardware if kind == NEW_NEIGHBOUR and state & PERMANENT else None)
+
+
+def read(tunnel: int) -> dict[str, dict[str, str]]:
+    """Our entries in the kernel. tunnel: the index of its link, or 0. Raises OSError."""
+    dumps = [(GET_ROUTE, ROUTE.pack(socket.AF_INET, *bytes(8)))]
+    if tunnel:
+        dumps += [(GET_NEIGHBOUR, NEIGHBOUR.pack(family, 0, 0, 0, 0)) for family in (socket.AF_INET, socket.AF_BRIDGE)]
+    found: dict[str, dict[str, str]] = {}
+    with connect() as kernel:
+        for kind, body in dumps:
+            for message in netlink.exchange(kernel, kind, DUMP, body):
+                if (entry := entry_of(*message, tunnel)) and entry.value is not None:
+                    found.setdefault(entry.map, {})[entry.key] = entry.value
+    return found
+
+
+def write(changes: Sequence[Change[str]], tunnel: int) -> None:
+    """Apply them in this order. Continues after errors, and raises OSError with the first one."""
+    errors = []
+    with connect() as kernel:
+        for first in range(0, len(changes), REQUESTS_PER_SEND):
+            batch = changes[first : first + REQUESTS_PER_SEND]
+            kernel.send(b"".join(_request(change, tunnel) for change in batch))
+            for change, number in zip(batch, _acknowledgements(kernel, len(batch)), strict=True):
+                if number and not (change.after is None and number in (errno.ESRCH, errno.ENOENT)):
+                    action = "delete it" if change.after is None else f"set it to {change.after}"
+                    errors.append(f"{change.map}: {change.key}: could not {action}: {os.strerror(number)}")
+    if errors:
+        raise OSError(errors[0] + (f", and {len(errors) - 1} more" if errors[1:] else ""))
+
+
+def _acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
+    """The error numbers of so many requests."""
+    while count:
+        for kind, body in netlink.messages(kernel.recv(netlink.RECEIVE_BYTES)):
+            if kind == netlink.ERROR:
+                count -= 1
+                yield netlink.error_number(body)
+
+
+def _request(change: Change[str], tunnel: int) -> bytes:
+    if change.map == ROUTES:
+        kind, body = DELETE_ROUTE if change.after is None else NEW_ROUTE, _route(change.key, change.after, tunnel)
+    else:
+        kind, body = DELETE_NEIGHBOUR if change.after is None else NEW_NEIGHBOUR, _neighbour(change, tunnel)
+    flags = REQUEST | ACK | (0 if change.after is None else REPLACE)
+    return HEADER.pack(HEADER.size + len(body), kind, flags, 0, 0) + body
+
+
+def _route(network: str, via: str | None, tunnel: int) -> bytes:
+    address, prefix = network.split("/")
+    gateway, _, link = (via or "").partition(" ")
+    scope, kind = (ANY_SCOPE, 0) if via is None else (UNIVERSE, UNICAST)
+    body = ROUTE.pack(socket.AF_INET, int(prefix), 0, 0, MAIN_TABLE, PROTOCOL, scope, kind, ON_LINK if link else 0)
+    body += attribute(DESTINATION, socket.inet_aton(address))
+    body += attribute(GATEWAY, socket.inet_aton(gateway)) if gateway else b""
+    return body + (attribute(LINK, struct.pack("=i", tunnel)) if link else b"")
+
+
+def _neighbour(change: Change[str], tunnel: int) -> bytes:
+    if change.map == FORWARDS:
+        body = NEIGHBOUR.pack(socket.AF_BRIDGE, tunnel, PERMANENT | NO_ARP, SELF, 0)
+        address, hardware = change.after, change.key
+    else:
+        body = NEIGHBOUR.pack(socket.AF_INET, tunnel, PERMANENT, 0, 0)
+        address, hardware = change.key, change.after or ""
+    body += attribute(ADDRESS, socket.inet_aton(address)) if address else b""
+    return body + (attribute(HARDWARE, bytes.fromhex(hardware.replace(":", ""))) if hardware else b"")

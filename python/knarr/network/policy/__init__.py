@@ -1,0 +1,1 @@
+"""Enforces NetworkPolicies for the pods of this node."""

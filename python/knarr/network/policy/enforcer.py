@@ -1,0 +1,265 @@
+"""Watches NetworkPolicies, and updates the tables `ip knarr-policies` and `bridge knarr-policies` accordingly.
+
+As long as a cluster has no policy, its nodes watch nothing else for them. From the first one on, each node also watches
+the namespaces and its own pods, and the peers that the policies of these pods name (`scopes.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Iterator
+
+from knarr.client import ApiError, Client, Resource
+from knarr.kits.tasks import Backoff, Latch
+from knarr.network.attachments import LocalPods
+from knarr.network.elements import Elements
+from knarr.network.linux import kernel
+from knarr.network.nft import HINT, Nft, PolicyTable
+from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.policy.peer_watches import PeerWatches
+from knarr.network.policy.policies import Pod, pod_at
+from knarr.network.policy.policy_state import State
+from knarr.network.policy.port_guard import PortGuardTable, port_elements
+from knarr.network.policy.scopes import Scope
+from knarr.network.reconcile import reconcile
+from knarr.network.services import Key, Object
+from knarr.network.values import Warn
+from knarr.network.watches import NAMESPACES, Record, Watch
+
+log = logging.getLogger("knarr.network")
+
+POLICIES = Resource("networking.k8s.io", "v1", "networkpolicies", "NetworkPolicy")
+PODS = Resource("", "v1", "pods", "Pod")
+POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs")
+"""What matters here, and can change."""
+SECURE_SECONDS_MAX = 30.0
+OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
+"""How the links of networks that enforce policies themselves begin: Calico, Cilium, Antrea, kube-router, OVN."""
+
+
+class NetworkError(Exception):
+    """A pod's containers must not start yet."""
+
+
+class Enforcer:
+    """Enforces the policies for one node's pods. own_network: False if the runtime has brought its own."""
+
+    def __init__(
+        self,
+        client: Client,
+        record: Record,
+        node: str,
+        nft: Nft,
+        cluster_cidr: str,
+        local: LocalPods,
+        own_network: bool = True,
+    ) -> None:
+        self._table, self._ports, self._local = PolicyTable(nft, cluster_cidr), PortGuardTable(nft), local
+        self._state = state = State(node)
+        self._changed = changed = Latch()
+        self._needs_pods = asyncio.Event()
+        self._waiting: dict[asyncio.Event, str] = {}
+        self._alarm = Alarm(state.pacer, changed.set)
+        self._sandboxes: dict[str, tuple[Object, Pod]] = {}
+        self._client, self._record, self._own_network = client, record, own_network
+        self._has_applied = False
+        self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy, pacer=Pacer())
+        self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
+        own = f"spec.nodeName={node}"
+        self.pods = Watch(
+            client,
+            PODS,
+            record,
+            changed,
+            self._put_pod,
+            self._remove_pod,
+            field_selector=own,
+            changed_fields=POD_FIELDS,
+        )
+        self.peers = PeerWatches(self._watch_peers, changed)
+        self.namespaces = Watch(
+            client,
+            NAMESPACES,
+            record,
+            changed,
+            lambda item, _warn: state.put_namespace(item),
+            lambda key: state.remove_namespace(key[1]),
+        )
+
+    def set_cluster_cidr(self, cluster_cidr: str) -> None:
+        self._table.cluster_cidr = cluster_cidr
+        self._changed.set()
+
+    def _put_pod(self, pod: Object, warn: Warn) -> bool:
+        meta = pod["metadata"]
+        key, labels = (meta["namespace"], meta["name"]), (meta["uid"], meta.get("labels") or {})
+        relabeled, self._labels[key] = self._labels.get(key) != labels, labels
+        return self._state.put_pod(pod, warn) or relabeled
+
+    def _remove_pod(self, key: Key) -> None:
+        self._labels.pop(key, None)
+        self._state.remove_pod(key)
+
+    def _watch_peers(self, scope: Scope) -> Watch:
+        name = scope.name
+
+        def put(pod: Object, _warn: Warn) -> bool:
+            self.peers.count_copies(scope, (pod["metadata"]["namespace"], pod["metadata"]["name"]))
+            return self._state.put_peer(name, pod)
+
+        return Watch(
+            self._client,
+            PODS,
+            self._record,
+            self._changed,
+            put,
+            lambda key: self._state.remove_pod((*key, name)),
+            namespace=scope.namespace,
+            label_selector=scope.labels,
+            changed_fields=POD_FIELDS,
+        )
+
+    async def run(self) -> None:
+        """Watch the API until cancelled."""
+        try:
+            await self._run()
+        finally:
+            self.peers.pause()
+
+    async def _run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.policies.informer.run())
+            await self.policies.wait_listed()
+            tasks.create_task(reconcile(self.step, HINT, self._changed))
+            await self._needs_pods.wait()
+            tasks.create_task(self.namespaces.informer.run())
+            tasks.create_task(self.pods.informer.run())
+
+    async def secure_pod(self, uid: str, new: bool = False) -> None:
+        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError.
+
+        new: it has had no container yet. Later ones must be able to start while the API server is away.
+        """
+        found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
+        if not found:  # it uses the host's network
+            return
+        namespace = found[0].pod["metadata"]["namespace"]
+        if new:
+            await self._catch_up(namespace)
+        if self.policies.informer.synced.is_set() and not self._is_needed():
+            return
+        sandboxes = {each.sandbox_id for each in found}
+        applied = asyncio.Event()
+        self._waiting[applied] = namespace
+        self._changed.set()
+        try:
+            async with asyncio.timeout(SECURE_SECONDS_MAX):
+                await applied.wait()
+        except TimeoutError:
+            raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
+        finally:
+            del self._waiting[applied]
+        unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
+        if unguarded and self._own_network and self._state.policies:
+            raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
+
+    async def _catch_up(self, namespace: str) -> None:
+        """Wait until the watch has the namespace's policies. It may be behind that of the pods, for example while it
+        connects again. Raises NetworkError."""
+        backoff, obstacle = Backoff(0.02, 2.0), "the API server does not respond"
+        try:
+            async with asyncio.timeout(SECURE_SECONDS_MAX):
+                while obstacle := await self._missing_policy(namespace):  # noqa: ASYNC110 - it asks the server
+                    await asyncio.sleep(backoff.next())
+        except TimeoutError:
+            raise NetworkError(f"network policies are not in force yet: {obstacle}") from None
+
+    async def _missing_policy(self, namespace: str) -> str:
+        """Why the watch may lack a policy of the namespace; "" if it has all."""
+        try:
+            listed = await self._client.list(POLICIES, namespace)
+        except ApiError as error:
+            return f"they cannot be listed: {error}"
+        for meta in (item["metadata"] for item in listed["items"]):
+            if not self.policies.has_handled((namespace, meta["name"]), meta["resourceVersion"]):
+                return f"the node has not received the policy {meta['name']}"
+        return ""
+
+    def _is_needed(self) -> bool:
+        if not self._state.policies:
+            return False
+        return self._own_network or not any(name.startswith(OTHER_ENFORCERS) for _, name in socket.if_nameindex())
+
+    def _obstacle(self) -> str:
+        for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
+            if not watch.informer.synced.is_set():
+                return f"the API server has not listed the {watch.informer.resource.plural}"
+        if self.peers.unlisted():
+            return "the API server has not listed the pods that they name"
+        return "the kernel has not accepted the rules; see the conditions of the Node"
+
+    async def step(self) -> None:
+        """Bring the kernel up to date, and release the pods that waited for it. Raises NftError, OSError."""
+        if needed := self._is_needed():
+            self._needs_pods.set()
+            await self.namespaces.informer.synced.wait()
+            await self.pods.informer.synced.wait()
+        waiting = dict(self._waiting)
+        if needed:
+            await self._enforce(set(waiting.values()))
+        else:
+            self._state.settle().forget_changes()
+            self.peers.set_needed(set())
+            await asyncio.to_thread(self._remove)
+        self._has_applied = True
+        for applied in waiting:
+            applied.set()
+
+    async def _enforce(self, starting: set[str]) -> None:
+        """Rules wait a moment for their peers, so that a new policy does not drop allowed connections at first. The
+        table of the previous process stays until all peers are known. starting: the namespaces whose pods wait."""
+        state = self._state
+        while True:
+            state.set_running(self._running_pods())
+            state.set_lost_watches(self._lost_watches())
+            await run_in_turns(state.settle_round(starting))
+            self.peers.set_needed(state.scopes)
+            await self.peers.wait()
+            if self._has_applied or not self.peers.unlisted():
+                break
+            await asyncio.sleep(1.0)
+        await run_in_turns(state.settle_peers())
+        self._alarm.set(state.dirty)
+        self.policies.report_conflicts(state.problems)
+        ports = port_elements(self._local.attachments(), state.isolated)
+        touched = await self._table.follow(state.desired)
+        if touched := touched + await asyncio.to_thread(self._guard_ports, ports):
+            log.info("network policies applied: %d elements changed", touched)
+
+    def _lost_watches(self) -> set[str]:
+        """Without the labels of the namespaces or of this node's pods, no selection of peers is certain."""
+        if self.namespaces.is_lost() or self.pods.is_lost():
+            return {"", *(scope.name for scope in self.peers.scopes)}
+        return {scope.name for scope in self.peers.lost()}
+
+    def _running_pods(self) -> Iterator[Pod]:
+        """Prefers our copy of the labels, because their change may have woken us before the agent saw it."""
+        known, self._sandboxes = self._sandboxes, {}
+        for local in self._local.pods():
+            item, pod = known.get(local.address, (None, None))
+            if pod is None or item is not local.pod:
+                pod = pod_at(local.pod, local.address, here=True)
+            self._sandboxes[local.address], meta = (local.pod, pod), local.pod["metadata"]
+            uid, labels = self._labels.get((meta["namespace"], meta["name"]), ("", {}))
+            yield pod._replace(labels=labels) if uid == meta["uid"] and not self.pods.informer.error else pod
+
+    def _guard_ports(self, ports: Elements) -> int:
+        touched = self._ports.apply(ports)
+        kernel.configure()  # without br_netfilter, the rules are not in force between pods of this node
+        return touched
+
+    def _remove(self) -> None:
+        self._table.keep_removed()
+        self._ports.keep_removed()

@@ -1,0 +1,157 @@
+"""The sets of pods that the policies of this node's pods name: by selectors, or by the name of a port.
+
+A user is a namespace whose policies name a set. Several can share one, and each is charged for all its members.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+from knarr.network.elements import Elements
+from knarr.network.policy.policies import Pod, PodKey, Port, Selected
+
+Group = TypeVar("Group")
+Item = TypeVar("Item")
+
+MEMBERS_MAX, MEMBERS_PER_POD = 20_000, 4
+"""A user's sets may have this many members, and more for each known pod: a large cluster has large sets."""
+GROWTH_TOLERATED = 1.25
+"""Before a user's policies are checked again, so that this does not happen for each new pod."""
+
+
+@dataclass(slots=True, eq=False)
+class _Set:
+    source: Selected | Port
+    name: str
+    members: set[PodKey] = field(default_factory=set)
+    users: set[str] = field(default_factory=set)
+
+
+class PeerSets:
+    """changed: the pods whose elements may have changed. overgrown: the users whose sets have too many members now. The
+    caller empties both."""
+
+    def __init__(self) -> None:
+        self.namespaces: dict[str, Mapping[str, str]] = {}
+        self.changed: set[PodKey] = set()
+        self.overgrown: set[str] = set()
+        self._pods: dict[PodKey, Pod] = {}
+        self._pods_in: dict[str, set[PodKey]] = {}
+        self._sets: dict[Selected | Port, _Set] = {}
+        self._sets_for: dict[str, set[_Set]] = {}
+        """By the namespace of their members; "" for any."""
+        self._sets_of: dict[PodKey, set[_Set]] = {}
+        self._used: dict[str, set[Selected | Port]] = {}
+        self._member_counts: Counter[str] = Counter()
+
+    @property
+    def members_max(self) -> int:
+        return MEMBERS_MAX + MEMBERS_PER_POD * len(self._pods)
+
+    def put_pod(self, key: PodKey, pod: Pod | None) -> None:
+        if before := self._pods.pop(key, None):
+            discard(self._pods_in, before.namespace, key)
+        old, new = self._sets_of.pop(key, set()), set[_Set]()
+        if pod:
+            self._pods[key] = pod
+            self._pods_in.setdefault(pod.namespace, set()).add(key)
+            candidates = (*self._sets_for.get("", ()), *self._sets_for.get(pod.namespace, ()))
+            if new := {each for each in candidates if self._contains(each.source, pod)}:
+                self._sets_of[key] = new
+        for each in old - new:
+            each.members.remove(key)
+            self._member_counts.subtract(each.users)
+        limit = self.members_max * GROWTH_TOLERATED
+        for each in new - old:
+            each.members.add(key)
+            self._member_counts.update(each.users)
+            self.overgrown.update(user for user in each.users if self._member_counts[user] > limit)
+        if old or new:
+            self.changed.add(key)
+
+    def put_namespace(self, name: str, labels: Mapping[str, str] | None) -> tuple[set[str], set[PodKey]]:
+        """Returns the users that select other namespaces now, and the pods that must be put again."""
+        sets = [(each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, Selected)]
+        before = [self._covers(source, name) for source, _ in sets]
+        self.namespaces.pop(name, None)
+        if labels is not None:
+            self.namespaces[name] = labels
+        changed = (
+            users for (source, users), old in zip(sets, before, strict=True) if self._covers(source, name) != old
+        )
+        affected = set[str]().union(*changed)
+        return affected, self._pods_in.get(name, set()) if affected else set()
+
+    def _covers(self, source: Selected, namespace: str) -> bool:
+        if source.namespaces is None:
+            return source.namespace == namespace
+        return namespace in self.namespaces and source.namespaces.matches(self.namespaces[namespace])
+
+    def _contains(self, source: Selected | Port, pod: Pod) -> bool:
+        if isinstance(source, Port):
+            return (source.name, source.protocol) in pod.ports
+        return source.pods.matches(pod.labels) and self._covers(source, pod.namespace)
+
+    def use(self, user: str, source: Selected | Port) -> int:
+        """Returns the number of the set's members."""
+        found = self._sets.get(source) or self._create(source)
+        if user not in found.users:
+            found.users.add(user)
+            self._used.setdefault(user, set()).add(source)
+            self._member_counts[user] += len(found.members)
+        return len(found.members)
+
+    def _create(self, source: Selected | Port) -> _Set:
+        made = self._sets[source] = _Set(source, source.set_name)
+        self._sets_for.setdefault(_namespace_of(source), set()).add(made)
+        made.members = {key for key in self._candidates(source) if self._contains(source, self._pods[key])}
+        for key in made.members:
+            self._sets_of.setdefault(key, set()).add(made)
+        self.changed |= made.members
+        return made
+
+    def _candidates(self, source: Selected | Port) -> Iterator[PodKey]:
+        for namespace in [own] if (own := _namespace_of(source)) else self._pods_in:
+            if isinstance(source, Port) or self._covers(source, namespace):
+                yield from self._pods_in.get(namespace, ())
+
+    def keep_only(self, user: str, sources: set[Selected | Port]) -> None:
+        for source in self._used.get(user, set()) - sources:
+            discard(self._used, user, source)
+            found = self._sets[source]
+            found.users.remove(user)
+            self._member_counts[user] -= len(found.members)
+            if not found.users:
+                del self._sets[source]
+                discard(self._sets_for, _namespace_of(source), found)
+                for key in found.members:
+                    discard(self._sets_of, key, found)
+                self.changed |= found.members
+        if not sources:
+            del self._member_counts[user]
+
+    def elements(self, key: PodKey) -> Elements:
+        made = Elements()
+        if pod := self._pods.get(key):
+            address = {pod.address: ""}
+            for each in self._sets_of.get(key, ()):
+                if isinstance(port := each.source, Port):
+                    numbers = pod.ports[port.name, port.protocol]
+                    made.maps[each.name] = {f"{pod.address} . {port.protocol} . {number}": "" for number in numbers}
+                else:
+                    made.maps[each.name] = address
+        return made
+
+
+def _namespace_of(source: Selected | Port) -> str:
+    return source.namespace if isinstance(source, Selected) else ""
+
+
+def discard(index: dict[Group, set[Item]], group: Group, item: Item) -> None:
+    """Also removes the group once it is empty."""
+    index[group].discard(item)
+    if not index[group]:
+        del index[group]

@@ -1,0 +1,110 @@
+"""Starts and stops the watches of pods that a node needs for its policies, one for each scope of `scopes.py`."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+
+from knarr.kits.tasks import Latch
+from knarr.network.policy.scopes import SCOPES_MAX, Scope, containing, reduced
+from knarr.network.services import Key
+from knarr.network.watches import Watch
+
+UNUSED_SECONDS_MAX = 60.0
+"""A watch outlasts the last pod that needed it, so that short Jobs do not cause a list each."""
+LIST_SECONDS_MAX = 5.0
+"""Rules wait this long for the pods of a new watch. After that they are applied without these peers."""
+COPIES_MAX, WIDENED_SECONDS = 4, 600.0
+"""Each watch that delivers a pod parses its changes. More than this many are replaced by a wider one, for so long."""
+
+
+@dataclass(slots=True)
+class _Running:
+    watch: Watch
+    started: float
+    used: float
+    task: asyncio.Task[None] | None = None
+
+    @property
+    def worth(self) -> tuple[bool, float]:
+        return self.watch.informer.synced.is_set(), self.used
+
+
+class PeerWatches:
+    """create: returns a new watch. changed: set when a watch has failed."""
+
+    def __init__(self, create: Callable[[Scope], Watch], changed: Latch) -> None:
+        self._create, self._changed = create, changed
+        self._running: dict[Scope, _Running] = {}
+        self._needed: set[Scope] = set()
+        self._widened_until: dict[Scope, float] = {}
+
+    @property
+    def scopes(self) -> set[Scope]:
+        return set(self._running)
+
+    def count_copies(self, scope: Scope, pod: Key) -> None:
+        """Call it for each pod that a watch delivers."""
+        similar = (each for other, each in self._running.items() if other.namespace == scope.namespace)
+        # A watch of all pods costs the masters much more than that of a namespace.
+        if sum(pod in each.watch.sink.versions for each in similar) > COPIES_MAX * (1 if scope.namespace else 2):
+            self._widened_until[Scope(scope.namespace)] = time.monotonic() + WIDENED_SECONDS
+
+    def set_needed(self, scopes: set[Scope]) -> None:
+        """Call it regularly. Raises the error of a watch that has failed."""
+        now = time.monotonic()
+        wide = self._widened_until = {scope: until for scope, until in self._widened_until.items() if until > now}
+        if wide:
+            scopes = reduced(Scope(each.namespace) if Scope(each.namespace) in wide else each for each in scopes)
+        self._needed = scopes
+        for scope in scopes:
+            if scope not in self._running:
+                self._running[scope] = _Running(self._create(scope), now, now)
+            self._running[scope].used = now
+        # Until the new watches have their pods, the old ones may be all that keeps a peer allowed.
+        settled = not self.unlisted()
+        for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].worth):
+            crowded = len(self._running) > 2 * SCOPES_MAX
+            expired = now - self._running[scope].used >= UNUSED_SECONDS_MAX
+            if crowded or (settled and (expired or not wide.keys().isdisjoint(containing(scope)))):
+                self._remove(scope)
+        for running in self._running.values():
+            if running.task is None:
+                running.task = asyncio.create_task(running.watch.informer.run())
+                running.task.add_done_callback(lambda _: self._changed.set())
+            elif running.task.done():
+                ended, running.task = running.task, None
+                ended.result()
+
+    def lost(self) -> set[Scope]:
+        return {scope for scope, running in self._running.items() if running.watch.is_lost()}
+
+    def unlisted(self) -> list[Scope]:
+        """The needed scopes whose pods may still come."""
+        watches = {scope: self._running[scope].watch for scope in self._needed}
+        return [scope for scope, watch in watches.items() if not watch.informer.synced.is_set() and not watch.is_lost()]
+
+    async def wait(self) -> None:
+        """Wait a moment for the lists of new watches."""
+        for scope in self.unlisted():
+            running = self._running[scope]
+            if (left := running.started + LIST_SECONDS_MAX - time.monotonic()) > 0:
+                with suppress(TimeoutError):  # its pods will cause another round
+                    async with asyncio.timeout(left):
+                        await running.watch.informer.synced.wait()
+
+    def pause(self) -> None:
+        """Stop the watches. `set_needed` resumes them."""
+        for running in self._running.values():
+            if running.task is not None:
+                running.task.cancel()
+                running.task = None
+
+    def _remove(self, scope: Scope) -> None:
+        running = self._running.pop(scope)
+        if running.task is not None:
+            running.task.cancel()
+        running.watch.sink.clear()

@@ -1,0 +1,332 @@
+"""NetworkPolicies as nftables elements: what may be forwarded to and from the pods of one node.
+
+A pod that a policy selects finds its chain by its address, in the map `ingress` or `egress`. The chain has one rule
+for each combination of allowed peers and ports, and drops everything else. Pods with the same policies share a chain.
+Selected peers are a set of addresses, which is shared by all rules with the same selectors:
+
+    ingress      10.244.0.7 : jump allow_3fb2...
+    allow_3fb2   ip saddr @pods_91c0... meta l4proto tcp th dport { 80, 8000-8080 } return
+                 drop
+    pods_91c0    10.244.0.9, 10.244.3.2
+
+So a new pod changes elements only. Traffic between a pod and its own node is always allowed, as in Kubernetes: it is
+not forwarded. Services are resolved before, so a policy is about pods and their ports. IPv6 networks match nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from hashlib import sha256
+from ipaddress import IPv4Address, IPv4Network
+from itertools import product
+from typing import Any, NamedTuple
+
+from knarr.network.policy.label_selector import LabelSelector
+from knarr.network.values import (
+    Warn,
+    ignore,
+    parse_address,
+    parse_each,
+    parse_ipv4_range,
+    parse_network,
+    parse_port,
+    parse_protocol,
+)
+
+Object = dict[str, Any]
+PodKey = tuple[str, ...]
+"""Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
+INGRESS, EGRESS = "ingress", "egress"
+NAMED = "ip daddr . meta l4proto . th dport"
+ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
+RANGES_PER_RULE, RULES_PER_LIST = 15, 10
+"""A list of addresses or ports in a rule is a set of its own, and the kernel needs quadratic time to create many."""
+LISTED_PORTS_MIN, LISTED_PORTS_MAX = 5, 500
+"""Fewer ports get a rule each. More get several lists, because filling one takes quadratic time too."""
+KEYS_PER_SET = 10
+RULES_MAX = 5_000
+"""Per direction of a policy. Peers and ports multiply, so a small policy could keep a node busy for hours."""
+
+
+class Pod(NamedTuple):
+    """A pod with an address of its own. here: it runs on this node. ports: the numbers by name and protocol."""
+
+    namespace: str
+    labels: Mapping[str, str]
+    address: str
+    here: bool
+    ports: Mapping[tuple[str, str], list[int]]
+
+
+class Selected(NamedTuple):
+    """Pods by selectors. namespaces: None for only the pods of `namespace`."""
+
+    namespace: str
+    namespaces: LabelSelector | None
+    pods: LabelSelector
+
+    @property
+    def set_name(self) -> str:
+        return f"pods_{short(self)}"
+
+    @property
+    def weight(self) -> int:
+        """As how many sets it counts."""
+        return 1 + (self.pods.key_count + (self.namespaces.key_count if self.namespaces else 0)) // KEYS_PER_SET
+
+
+class Block(NamedTuple):
+    """All ipBlocks of a rule, as the elements of one set. The kernel needs quadratic time to create many sets."""
+
+    ranges: str
+
+
+class Port(NamedTuple):
+    """Ports of one protocol: a range, a name, or all of them."""
+
+    protocol: str
+    first: int = 0
+    last: int = 0
+    name: str = ""
+
+    @property
+    def set_name(self) -> str:
+        return f"port_{short(self)}"
+
+    @property
+    def weight(self) -> int:
+        return 1
+
+
+class Allowed(NamedTuple):
+    """Who may connect to which ports. None: everybody, or all ports and protocols."""
+
+    peers: tuple[Selected | Block, ...] | None
+    ports: tuple[Port, ...] | None
+
+
+class Rules(NamedTuple):
+    """One direction of a policy. size: in rules of nftables."""
+
+    allowed: tuple[Allowed, ...] = ()
+    size: int = 0
+
+    @property
+    def sets(self) -> Iterator[Selected | Port]:
+        for rule in self.allowed:
+            yield from (peer for peer in rule.peers or () if isinstance(peer, Selected))
+            yield from (port for port in rule.ports or () if port.name)
+
+
+class Policy(NamedTuple):
+    """rules: for each direction that the policy is about."""
+
+    pods: LabelSelector
+    rules: dict[str, Rules]
+    created: str
+
+
+def short(value: object) -> str:
+    return sha256(repr(value).encode()).hexdigest()[:16]
+
+
+def policy_of(item: Object, warn: Warn = ignore) -> Policy:
+    """Parse a NetworkPolicy. If its rules cannot be used, it still isolates its pods."""
+    spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
+    types = spec.get("policyTypes") or ["Ingress"]
+
+    rules = {}
+    for direction, peers in ((INGRESS, "from"), (EGRESS, "to")):
+        if direction.capitalize() in types:
+            try:
+                rules[direction] = rules_of(spec.get(direction) or [], peers, namespace)
+            except (ValueError, LookupError, TypeError) as error:
+                warn(f"this policy allows no {direction}: {error}")
+                rules[direction] = Rules()
+    return Policy(
+        LabelSelector.of(spec.get("podSelector") or {}), rules, item["metadata"].get("creationTimestamp") or ""
+    )
+
+
+def rules_of(given: list[Object], peers: str, namespace: str) -> Rules:
+    """Raises ValueError, as early as possible for too many."""
+    allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
+    for rule in by_ports(given, peers):
+        if sum("ipBlock" not in peer for peer in rule.get(peers, ())) > RULES_MAX:
+            raise too_many
+        allowed.append(allowed_of(rule, peers, namespace))
+        if (size := size + rule_count(allowed[-1])) > RULES_MAX:
+            raise too_many
+    return Rules(tuple(allowed), size)
+
+
+def by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
+    """Rules with the same ports as one, so that a generated list with a rule for each address becomes one set."""
+    groups: dict[str, list[Object]] = defaultdict(list)
+    for rule in rules or ():
+        groups[json.dumps(rule.get("ports") or None, sort_keys=True)].append(rule)
+    return [
+        {"ports": same[0].get("ports"), peers: [peer for rule in same for peer in rule[peers]]}
+        if all(rule.get(peers) for rule in same)
+        else {"ports": same[0].get("ports")}
+        for same in groups.values()
+    ]
+
+
+def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:
+    given, ports = rule.get(peers), rule.get("ports")
+    found: list[Selected | Block] = []
+    ranges: list[tuple[int, int]] = []
+    for peer in given or ():
+        if "ipBlock" in peer:
+            ranges += address_ranges(peer["ipBlock"])
+        else:
+            found.append(selected(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
+    if ranges:
+        found.append(Block(set_elements(ranges, IPv4Address)))
+    return Allowed(tuple(found) if given else None, tuple(map(port_of, ports)) if ports else None)
+
+
+def address_ranges(block: Object) -> list[tuple[int, int]]:
+    """The first and last address of each part of an ipBlock that its exceptions leave. Raises ValueError."""
+    if ":" in block["cidr"] and not isinstance(parse_network(block["cidr"]), IPv4Network):
+        return []
+    (first, last), parts = parse_ipv4_range(block["cidr"]), []
+    for start, end in sorted(parse_ipv4_range(text) for text in block.get("except") or ()):
+        parts.append((first, min(last, start - 1)))
+        first = max(first, end + 1)
+    return [(start, end) for start, end in (*parts, (first, last)) if start <= end]
+
+
+def selected(namespace: str, namespaces: Object | None, pods: Object | None) -> Selected:
+    if namespaces is None:
+        return Selected(namespace, None, LabelSelector.of(pods or {}))
+    return Selected("", LabelSelector.of(namespaces), LabelSelector.of(pods or {}))
+
+
+def port_of(port: Object) -> Port:
+    protocol, number = parse_protocol(port.get("protocol")), port.get("port")
+    if number is None:
+        return Port(protocol)
+    if isinstance(number, str):
+        if not number:
+            raise ValueError("a port has an empty name")
+        return Port(protocol, name=number)
+    first, last = parse_port(number), parse_port(port.get("endPort") or number)
+    if last < first:
+        raise ValueError(f"{first}-{last} is not a range of ports")
+    return Port(protocol, first, last)
+
+
+def pod_of(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
+    """Parse a Pod; None if it has no address of its own (yet, or any more)."""
+    spec, status = item.get("spec") or {}, item.get("status") or {}
+    addresses = parse_each(parse_address, [each.get("ip", "") for each in status.get("podIPs") or ()], warn)
+    address = next((str(each) for each in addresses if each.version == 4), "")
+    if not address or spec.get("hostNetwork") or status.get("phase") in ("Succeeded", "Failed"):
+        return None
+    return pod_at(item, address, spec.get("nodeName") == node, warn)
+
+
+def pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
+    """Parse a Pod that has this address, whatever its status says."""
+    meta, spec = item["metadata"], item.get("spec") or {}
+    containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
+    ports = parse_each(
+        lambda port: (port["name"], parse_protocol(port.get("protocol")), parse_port(port.get("containerPort"))),
+        [port for container in containers for port in container.get("ports") or () if port.get("name")],
+        warn,
+    )
+    numbers: dict[tuple[str, str], list[int]] = {}
+    for name, protocol, number in ports:
+        numbers.setdefault((name, protocol), []).append(number)
+    return Pod(meta["namespace"], meta.get("labels") or {}, address, here, numbers)
+
+
+@dataclass(frozen=True, slots=True)
+class Gate:
+    """The chain of pods with the same rules. otherwise: the verdict if none matches."""
+
+    direction: str
+    rules_: tuple[Allowed, ...]
+    otherwise: str = "drop"
+
+    @property
+    def name(self) -> str:
+        return f"allow_{short((self.direction, self.rules_, self.otherwise))}"
+
+    def rules(self) -> list[str]:
+        side = "saddr" if self.direction == INGRESS else "daddr"
+        lines = [
+            " ".join((*peer, *port, "return"))
+            for rule in self.rules_
+            for peer, port in product(peer_matches(rule, side), port_matches(rule))
+        ]
+        return [*dict.fromkeys(lines), self.otherwise]
+
+
+Match = tuple[str, ...]
+"""Part of a rule; empty if everything matches."""
+
+
+def rule_count(rule: Allowed) -> int:
+    """How many rules of nftables it takes. Each has its own copy of its lists, which count as further rules."""
+    peers, ports = peer_matches(rule, ""), port_matches(rule)
+    return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)
+
+
+def _list_weight(matches: list[Match]) -> int:
+    commas = (text.count(",") for match in matches for text in match)
+    return sum(RULES_PER_LIST + count // RANGES_PER_RULE for count in commas if count)
+
+
+def peer_matches(rule: Allowed, side: str) -> list[Match]:
+    if rule.peers is None:
+        return [()]
+    made: list[Match] = []
+    for peer in rule.peers:
+        if isinstance(peer, Selected):
+            made.append((f"ip {side} @{peer.set_name}",))
+        else:
+            made.append(() if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",))
+    return made
+
+
+def port_matches(rule: Allowed) -> list[Match]:
+    if rule.ports is None:
+        return [()]
+    ranges: dict[str, list[tuple[int, int]]] = defaultdict(list)
+    made: list[Match] = []
+    for port in rule.ports:
+        if port.name:
+            made.append((f"{NAMED} @{port.set_name}",))
+        elif port.first:
+            ranges[port.protocol].append((port.first, port.last))
+        else:
+            made.append((f"meta l4proto {port.protocol}",))
+    has_list = any(isinstance(peer, Block) and "," in peer.ranges for peer in rule.peers or ())
+    for protocol, given in ranges.items():
+        parts = joined(given)
+        size = LISTED_PORTS_MAX if has_list or len(parts) >= LISTED_PORTS_MIN else 1
+        for at in range(0, len(parts), size):
+            made.append((f"meta l4proto {protocol} th dport {{ {set_elements(parts[at : at + size], int)} }}",))
+    return made
+
+
+def set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
+    """Ranges of ports or addresses in nftables' syntax."""
+    return ", ".join(f"{kind(low)}" if low == high else f"{kind(low)}-{kind(high)}" for low, high in joined(ranges))
+
+
+def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+    """The same numbers in ranges that do not overlap, which nftables requires."""
+    made: list[tuple[int, int]] = []
+    for first, last in sorted(ranges):
+        if made and first <= made[-1][1]:
+            made[-1] = (made[-1][0], max(last, made[-1][1]))
+        else:
+            made.append((first, last))
+    return made

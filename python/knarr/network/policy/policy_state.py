@@ -1,0 +1,315 @@
+"""All policies and namespaces, this node's pods and their possible peers, and the elements that follow from them.
+
+Each namespace is computed on its own, and has a share of rules, sets and members. Its policies get that share in the
+order of their age. One that does not fit isolates its pods and allows nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from knarr.network.elements import Chain, Desired, Elements
+from knarr.network.pacing import ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS, Pacer
+from knarr.network.policy.peer_sets import PeerSets, discard
+from knarr.network.policy.policies import (
+    EGRESS,
+    INGRESS,
+    Allowed,
+    Gate,
+    Pod,
+    PodKey,
+    Policy,
+    Port,
+    Selected,
+    pod_of,
+    policy_of,
+)
+from knarr.network.policy.scopes import NAMESPACE_SCOPES_MAX, Scope, reduced, scopes_in
+from knarr.network.services import Key, Object
+from knarr.network.values import Warn, ignore
+
+NAMESPACE_RULES_MAX = 10_000
+"""Each combination of policies has a chain, and a policy counts once for each that it is in. Those that apply to all
+isolated pods of the namespace have one common chain, to which the others lead."""
+NAMESPACE_SETS_MAX = 1_000
+WATCH_CPU_SECONDS = 0.02
+"""What a namespace is charged for the list that begins a new watch."""
+
+Groups = dict[tuple[str, tuple[str, ...]], list[str]]
+"""The addresses of pods, by direction and the names of the policies that apply to them. The first group of a
+direction has the policies that all have in common, and the others only their further ones."""
+
+
+@dataclass(slots=True)
+class _Applied:
+    """What one namespace has on this node. problems: by the name of a policy."""
+
+    sets: set[Selected | Port] = field(default_factory=set)
+    members: int = 0
+    chains: set[Chain] = field(default_factory=set)
+    scopes: set[Scope] = field(default_factory=set)
+    isolated: set[str] = field(default_factory=set)
+    problems: dict[str, str] = field(default_factory=dict)
+
+
+class State:
+    """node: whose pods are guarded. A pod that several watches deliver is kept once for each, because they do not move
+    in step. policies: by namespace and name. dirty: the namespaces whose chains are out of date. scopes: the watches
+    that the chains need."""
+
+    def __init__(self, node: str) -> None:
+        self.node = node
+        self.policies: dict[str, dict[str, Policy]] = {}
+        self.pods: dict[PodKey, Pod] = {}
+        self.dirty: set[str] = set()
+        self.scopes: set[Scope] = set()
+        self.desired, self.pacer = Desired(), Pacer()
+        self._here: dict[str, set[PodKey]] = {}
+        self._running: set[str] = set()
+        self._last_peers: dict[PodKey, Pod] = {}
+        self._lost_watches: set[str] = set()
+        self._urgent: set[str] = set()
+        self._dirty_pods: set[PodKey] = set()
+        self._new_labels: dict[str, Mapping[str, str] | None] = {}
+        self._sets = PeerSets()
+        self._applied: dict[str, _Applied] = {}
+
+    @property
+    def isolated(self) -> set[str]:
+        """The addresses that have an ingress policy."""
+        return {address for each in self._applied.values() for address in each.isolated}
+
+    @property
+    def problems(self) -> dict[Key, str]:
+        return {(space, name): why for space, each in self._applied.items() for name, why in each.problems.items()}
+
+    def put_policy(self, item: Object, warn: Warn = ignore) -> None:
+        namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], policy_of(item, warn)
+        policies = self.policies.setdefault(namespace, {})
+        if policies.get(name) != policy and namespace in self._here:
+            self.dirty.add(namespace)
+        policies[name] = policy
+
+    def remove_policy(self, key: Key) -> None:
+        namespace, name = key
+        if self.policies.get(namespace, {}).pop(name, None):
+            if not self.policies[namespace]:
+                del self.policies[namespace]
+            if namespace in self._here:
+                self.dirty.add(namespace)
+
+    def put_namespace(self, item: Object) -> None:
+        self._new_labels[item["metadata"]["name"]] = item["metadata"].get("labels") or {}
+
+    def remove_namespace(self, name: str) -> None:
+        self._new_labels[name] = None
+
+    def set_running(self, pods: Iterable[Pod]) -> None:
+        """Take the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
+        them for earlier pods."""
+        running = {pod.address: pod for pod in pods}
+        for address in self._running | running.keys():
+            self._set_pod(("", address), running.get(address))
+        if changed := self._running ^ running.keys():
+            for key, pod in self.pods.items():
+                if pod.address in changed:
+                    self._mark(key, pod, is_urgent=True)
+        self._running = set(running)
+
+    def set_lost_watches(self, watches: set[str]) -> None:
+        """The pods of these watches are no peers, because they may have changed. "" stands for this node's pods."""
+        if changed := watches ^ self._lost_watches:
+            self._dirty_pods.update(key for key in self.pods if _watch_of(key) in changed)
+        self._lost_watches = watches
+
+    def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
+        """Take a pod of this node. Returns whether anything has changed."""
+        return self._set_pod((item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node, warn))
+
+    def put_peer(self, watch: str, item: Object) -> bool:
+        """The same for a pod from the watch of a scope. Its own node reports what is wrong with it."""
+        name, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node)
+        if pod is None:
+            return self.remove_pod((*name, watch))
+        if self._last_peers.get(name) != (pod := pod._replace(here=False)):  # the watches share one copy of its labels
+            self._last_peers[name] = pod
+        return self._set_pod((*name, watch), self._last_peers[name])
+
+    def remove_pod(self, key: PodKey) -> bool:
+        self._last_peers.pop(key[:2], None)
+        return self._set_pod(key, None)
+
+    def _set_pod(self, key: PodKey, pod: Pod | None) -> bool:
+        before = self.pods.get(key)
+        if before == pod:
+            return False
+        # An address must not keep the chain of its previous pod, however much time the namespace has used.
+        moved = not (before and pod and (before.namespace, before.address) == (pod.namespace, pod.address))
+        if before:
+            del self.pods[key]
+            self._mark(key, before, moved)
+            if before.here:
+                discard(self._here, before.namespace, key)
+        if pod:
+            self.pods[key] = pod
+            self._mark(key, pod, moved)
+            if pod.here:
+                self._here.setdefault(pod.namespace, set()).add(key)
+        return True
+
+    def _mark(self, key: PodKey, pod: Pod, is_urgent: bool) -> None:
+        self._dirty_pods.add(key)
+        if pod.here:
+            self.dirty.add(pod.namespace)
+            if is_urgent:
+                self._urgent.add(pod.namespace)
+
+    def _current(self, key: PodKey) -> Pod | None:
+        """A pod, unless it is the API's claim to the address of a running sandbox."""
+        pod = self.pods.get(key)
+        return None if pod is None or (key[0] and pod.address in self._running) else pod
+
+    def settle(self) -> Desired:
+        """Process all changes at once; returns the elements for this node's pods."""
+        for _ in self.settle_round(urgent={*self._here, *self._applied}):
+            pass
+        return self.desired
+
+    def settle_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
+        """The same in short steps, between which objects may change. Namespaces that have used up their time stay
+        dirty, except for the urgent ones."""
+        yield from self.settle_peers()
+        self._urgent.update(self.dirty.intersection(urgent))
+        due = [each for each in self.dirty if each in self._urgent or not self.pacer.delay(each)]
+        yield from self._settle_namespaces(due)
+        yield from self._settle_members()
+
+    def settle_peers(self) -> Iterator[None]:
+        """Only the members of the sets. They never wait, because the policies of other namespaces depend on them."""
+        for name in list(self._new_labels):
+            users, pods = self._sets.put_namespace(name, self._new_labels.pop(name))
+            self.dirty |= users
+            self._dirty_pods |= pods
+            yield
+        for key in list(self._dirty_pods):
+            self._dirty_pods.remove(key)
+            self._sets.put_pod(key, None if _watch_of(key) in self._lost_watches else self._current(key))
+            yield from self._settle_namespaces(list(self._sets.overgrown))
+            yield
+        yield from self._settle_members()
+
+    def _settle_members(self) -> Iterator[None]:
+        while self._sets.changed:
+            key = self._sets.changed.pop()
+            self.desired.put(key, self._sets.elements(key))
+            yield
+
+    def _settle_namespaces(self, namespaces: list[str]) -> Iterator[None]:
+        for namespace in namespaces:
+            for marked in (self.dirty, self._urgent, self._sets.overgrown):
+                marked.discard(namespace)
+            try:
+                yield from self.pacer.charging_steps(namespace, self._settle_namespace(namespace))
+            except BaseException:
+                self.dirty.add(namespace)
+                raise
+        if namespaces:
+            self.scopes = reduced(scope for each in self._applied.values() for scope in each.scopes)
+
+    def _settle_namespace(self, namespace: str) -> Iterator[None]:
+        policies = dict(sorted(self.policies.get(namespace, {}).items(), key=lambda each: (each[1].created, each[0])))
+        pods = list(filter(None, map(self._current, sorted(self._here.get(namespace, ())))))
+        groups = yield from _grouped(pods, policies)
+        applied = yield from self._admit(namespace, policies, groups)
+        before, made = self._applied.get(namespace, _Applied()), Elements({s.set_name: {} for s in applied.sets})
+        needed: set[tuple[str, Allowed]] = set()
+        common: dict[str, str] = {}
+        for (direction, names), addresses in groups.items():
+            admitted = [policies[name].rules[direction] for name in names if name not in applied.problems]
+            rules = tuple(dict.fromkeys(rule for each in admitted for rule in each.allowed))
+            gate = Gate(direction, rules, common.get(direction, "drop"))
+            name = gate.name
+            common.setdefault(direction, f"goto {name}" if rules else "drop")
+            if gate not in before.chains:
+                self.pacer.charge(namespace, RULE_CPU_SECONDS * sum(each.size for each in admitted))
+            needed.update((direction, rule) for rule in gate.rules_)
+            made.chains.add(gate)
+            made.maps.setdefault(direction, {}).update(dict.fromkeys(addresses, f"jump {name}"))
+            made.maps.setdefault("itself", {}).update({f"{address} . {address}": "" for address in addresses})
+            yield
+        applied.scopes = yield from self._scopes(needed, applied.sets)
+        applied.chains, applied.isolated = made.chains, set(made.maps.get(INGRESS, ()))
+        self.pacer.charge(namespace, WATCH_CPU_SECONDS * len(applied.scopes - before.scopes))
+        if applied.sets != before.sets:
+            self.pacer.charge(namespace, ELEMENT_CPU_SECONDS * applied.members)
+        self._sets.keep_only(namespace, applied.sets)
+        self.desired.put((namespace,), made)
+        self._applied.pop(namespace, None)
+        if groups:
+            self._applied[namespace] = applied
+
+    def _admit(self, namespace: str, policies: dict[str, Policy], groups: Groups) -> Generator[None, None, _Applied]:
+        """Find out which policies fit into the namespace's share, and fill their sets."""
+        uses = Counter((name, direction) for direction, names in groups for name in names)
+        applied, rules, weight, members = _Applied(), 0, 0, 0
+        for name, policy in policies.items():
+            used = [(each, count) for direction, each in policy.rules.items() if (count := uses[name, direction])]
+            more_rules = sum(each.size * count for each, count in used)
+            new = {source for each, _ in used for source in each.sets} - applied.sets
+            more_weight, excess = sum(each.weight for each in new), ""
+            if rules + more_rules > NAMESPACE_RULES_MAX:
+                excess = f"need more than {NAMESPACE_RULES_MAX} rules"
+            elif weight + more_weight > NAMESPACE_SETS_MAX:
+                excess = f"have more than {NAMESPACE_SETS_MAX} selectors and named ports"
+            for source in () if excess else new:
+                if members <= self._sets.members_max:
+                    members += self._sets.use(namespace, source)
+                    yield
+                if members > self._sets.members_max:
+                    excess = "select the same pods too often"
+            if excess:
+                applied.problems[name] = f"this policy allows nothing on {self.node}: those of its namespace {excess}"
+            else:
+                rules, weight, applied.members = rules + more_rules, weight + more_weight, members
+                applied.sets |= new
+            yield
+        return applied
+
+    def _scopes(self, rules: set[tuple[str, Allowed]], sets: set[Selected | Port]) -> Generator[None, None, set[Scope]]:
+        for direction, rule in rules:
+            has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
+            if has_names and (rule.peers is None or not all(isinstance(peer, Selected) for peer in rule.peers)):
+                return {Scope()}  # any pod may be the destination, and each has its own number for the name
+        scopes: list[Scope] = []
+        for peer in (each for each in sets if isinstance(each, Selected)):
+            if peer.namespaces is None or not peer.namespaces.key_count:
+                scopes.append(Scope(peer.namespace, peer.pods.text))
+            else:
+                selected = [name for name, labels in self._sets.namespaces.items() if peer.namespaces.matches(labels)]
+                scopes += scopes_in(selected, peer.pods.text)
+                yield
+        return reduced(scopes, NAMESPACE_SCOPES_MAX)
+
+
+def _grouped(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, Groups]:
+    groups: Groups = {}
+    for direction in (INGRESS, EGRESS):
+        selectors = {name: policy.pods for name, policy in policies.items() if direction in policy.rules}
+        selected: dict[tuple[str, ...], list[str]] = {}
+        for pod in pods if selectors else ():
+            if names := tuple(name for name, selector in selectors.items() if selector.matches(pod.labels)):
+                selected.setdefault(names, []).append(pod.address)
+            yield
+        if selected:
+            common = set(selectors).intersection(*selected)
+            first = tuple(name for name in selectors if name in common)
+            groups[direction, first] = selected.pop(first, [])
+            for names, addresses in selected.items():
+                groups[direction, tuple(name for name in names if name not in common)] = addresses
+    return groups
+
+
+def _watch_of(key: PodKey) -> str:
+    return "".join(key[2:])

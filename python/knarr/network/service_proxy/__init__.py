@@ -1,0 +1,1 @@
+"""Forwards the traffic of Services to their endpoints."""

@@ -1,0 +1,186 @@
+"""Tells external load balancers whether to use this node: for any Service (port 10256), and for one that needs ready
+endpoints here (its `healthCheckNodePort`). Tells the host's own programs the proxy's mode and metrics (port 10249).
+
+Source: kube-proxy 1.34, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import time
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from http import HTTPStatus
+from typing import Any
+
+from knarr.kits import prometheus
+from knarr.network.service_proxy import metrics
+from knarr.network.services import Backends, Key
+
+log = logging.getLogger("knarr.network")
+
+PROXY_PORT = 10256
+STATUS_PORT = 10249
+"""On loopback only, because it has no authentication."""
+REQUEST_SECONDS_MAX = 10.0
+REQUEST_BYTES_MAX = 8192
+CONNECTIONS_MAX = 512
+"""On all ports together."""
+UPDATE_SECONDS_MAX = 60.0
+"""The proxy is unhealthy once an update of the kernel's table has been failing for this long."""
+DELETION_TAINT = "ToBeDeletedByClusterAutoscaler"
+
+
+def is_eligible(node: Mapping[str, Any]) -> bool:
+    """Whether the Node should get new connections: it is not about to be deleted."""
+    taints = node.get("spec", {}).get("taints") or ()
+    return not node.get("metadata", {}).get("deletionTimestamp") and all(t.get("key") != DELETION_TAINT for t in taints)
+
+
+def local_endpoints(backends: Backends) -> int:
+    """How many ready endpoints are on this node."""
+    slices = backends.slices.values()
+    return len({each.address for part in slices for each in part.endpoints if each.local and each.ready})
+
+
+class Connections:
+    """The open connections by the client's address. One too many closes the oldest of the client that has the most."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, list[asyncio.StreamWriter]] = {}
+        self._count = 0
+
+    @contextmanager
+    def counting(self, writer: asyncio.StreamWriter) -> Iterator[None]:
+        client = (writer.get_extra_info("peername") or ("",))[0]
+        self._open.setdefault(client, []).append(writer)
+        self._count += 1
+        if self._count > CONNECTIONS_MAX:
+            busiest = max(self._open, key=lambda each: len(self._open[each]))
+            self._close(busiest, self._open[busiest][0])
+        try:
+            yield
+        finally:
+            self._close(client, writer)
+
+    def _close(self, client: str, writer: asyncio.StreamWriter) -> None:
+        if writer in self._open.get(client, ()):
+            self._open[client].remove(writer)
+            self._count -= 1
+            if not self._open[client]:
+                del self._open[client]
+            writer.transport.abort()
+
+
+@dataclass(slots=True)
+class HealthPorts:
+    """One HTTP server for each port. Closes them all on exit.
+
+    proxy_port, status_port: 0 for none. clock: monotonic seconds.
+    """
+
+    proxy_port: int = 0
+    clock: Callable[[], float] = time.monotonic
+    status_port: int = 0
+    counts: dict[int, tuple[Key, int]] = field(default_factory=dict)
+    servers: dict[int, asyncio.Server] = field(default_factory=dict)
+    refused: set[int] = field(default_factory=set)
+    connections: Connections = field(default_factory=Connections)
+    eligible: bool = True
+    updating_since: float | None = None
+    updated: str = ""
+
+    async def __aenter__(self) -> HealthPorts:
+        return self
+
+    async def __aexit__(self, *_error: object) -> None:
+        for server in self.servers.values():
+            server.close()
+
+    def begin_update(self, eligible: bool) -> None:
+        """The proxy begins to update the kernel's table. `apply` says that it has succeeded."""
+        self.eligible = eligible
+        if self.updating_since is None:
+            self.updating_since = self.clock()
+
+    async def apply(self, counts: dict[int, tuple[Key, int]]) -> None:
+        """Answer on these ports and the proxy's. A port that another program uses is tried again with the next call."""
+        self.counts, self.updating_since, self.updated = counts, None, _now()
+        ports = {*counts, self.proxy_port, self.status_port} - {0}
+        for port in self.servers.keys() - ports:
+            self.servers.pop(port).close()
+        self.refused &= ports
+        for port in ports - self.servers.keys():
+            host = "127.0.0.1" if port == self.status_port else None
+            try:
+                self.servers[port] = await asyncio.start_server(self._serve(port), host, port, limit=REQUEST_BYTES_MAX)
+                self.refused.discard(port)
+            except OSError as error:
+                if port not in self.refused:
+                    log.error("could not open a health check port: port=%d error=%s", port, error)
+                self.refused.add(port)
+
+    def _serve(self, port: int) -> Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]:
+        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            # The client may leave or send no request, and the Service may just have gone.
+            failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
+            with self.connections.counting(writer), suppress(*failures):
+                async with asyncio.timeout(REQUEST_SECONDS_MAX):
+                    _method, target, *_ = (await reader.readuntil(b"\r\n\r\n")).split(maxsplit=2)
+                    writer.write(self._response(port, target.partition(b"?")[0]))
+                    writer.close()
+                    await writer.wait_closed()
+
+        return answer
+
+    def _response(self, port: int, path: bytes) -> bytes:
+        if port == self.status_port:
+            return _status_response(path)
+        healthy = self.updating_since is None or self.clock() - self.updating_since < UPDATE_SECONDS_MAX
+        if port != self.proxy_port:
+            (namespace, name), endpoints = self.counts[port]
+            service = {"namespace": namespace, "name": name}
+            body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}
+            return _encode(_status(healthy and endpoints > 0), body, f"X-Load-Balancing-Endpoint-Weight: {endpoints}")
+        body = {"lastUpdated": self.updated, "currentTime": _now(), "healthy": healthy}
+        if path == b"/healthz":
+            return _encode(_status(healthy and self.eligible), body | {"nodeEligible": self.eligible})
+        return _encode(_status(healthy), body) if path == b"/livez" else _encode(HTTPStatus.NOT_FOUND, {})
+
+
+def _status_response(path: bytes) -> bytes:
+    if path == b"/metrics":
+        text = prometheus.text(each.family() for each in metrics.ALL)
+        return _encode_text(HTTPStatus.OK, prometheus.CONTENT_TYPE, text)
+    found = {b"/proxyMode": "nftables", b"/healthz": "ok"}.get(path)
+    status = HTTPStatus.OK if found else HTTPStatus.NOT_FOUND
+    return _encode_text(status, "text/plain; charset=utf-8", found or "404 page not found\n")
+
+
+def _now() -> str:
+    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def _status(good: bool) -> HTTPStatus:
+    return HTTPStatus.OK if good else HTTPStatus.SERVICE_UNAVAILABLE
+
+
+def _encode(status: HTTPStatus, content: Mapping[str, object], *headers: str) -> bytes:
+    return _encode_text(status, "application/json", json.dumps(content, indent=4), *headers)
+
+
+def _encode_text(status: HTTPStatus, content_type: str, text: str, *headers: str) -> bytes:
+    body = text.encode()
+    head = [
+        f"HTTP/1.1 {status.value} {status.phrase}",
+        f"Content-Type: {content_type}",
+        "X-Content-Type-Options: nosniff",
+        *headers,
+        f"Content-Length: {len(body)}",
+        "Connection: close",
+    ]
+    return "\r\n".join(head).encode() + b"\r\n\r\n" + body

@@ -1,0 +1,80 @@
+"""Finds out which addresses and ports this host uses, for `port_owners.py`."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from knarr.client.events import Event
+from knarr.network.dns import LISTEN_PORTS
+from knarr.network.linux.listeners import Socket, listeners, local_addresses
+from knarr.network.pod_routes.routes import VXLAN_PORT
+from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT
+from knarr.network.service_proxy.port_owners import Host, Port
+from knarr.network.services import Object
+from knarr.network.values import CANONICAL_IPV4
+from knarr.network.watches import REASON, Record
+
+log = logging.getLogger("knarr.network")
+
+RESOLVE_SECONDS = 60.0
+
+
+def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
+    """The cluster's own ports on each host: the given ones, and those of the network."""
+    tcp, udp = (*tcp_ports, PROXY_PORT, STATUS_PORT, LISTEN_PORTS[0]), (VXLAN_PORT, LISTEN_PORTS[0])
+    return frozenset({("tcp", port) for port in tcp if port} | {("udp", port) for port in udp})
+
+
+class HostScanner:
+    """ports: the cluster's TCP ports on each host. servers: the host and port of each server that the cluster depends
+    on. host_ports: returns the Pod for each hostPort. own_network: False if the runtime has brought its own."""
+
+    def __init__(
+        self,
+        ports: Iterable[int] = (),
+        servers: Sequence[tuple[str, int]] = (),
+        host_ports: Callable[[], Mapping[Socket, Object]] = dict,
+        own_network: bool = True,
+    ) -> None:
+        self.reserved = reserved_ports(ports)
+        self._servers, self._host_ports, self._own_network = servers, host_ports, own_network
+        self._addresses = {host: {host} for host, _ in servers if not host or CANONICAL_IPV4.fullmatch(host)}
+        self._names = {host for host, _ in servers if host not in self._addresses and ":" not in host}
+        self._pods: Mapping[Socket, Object] = {}
+        self._reported: set[str] = set()
+
+    async def resolve_names(self) -> None:
+        """Follow the addresses of the servers that are given by name, until cancelled."""
+        while self._names:
+            for name in self._names:
+                try:
+                    found = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET)
+                    self._addresses[name] = {str(address[0]) for *_, address in found}
+                except OSError as error:
+                    log.warning("could not resolve a server's name: name=%s error=%s", name, error)
+            await asyncio.sleep(RESOLVE_SECONDS)
+
+    async def scan(self, has_claims: bool) -> Host:
+        """has_claims: whether any Service wants a port outside the Service range. Raises OSError."""
+        self._pods = self._host_ports()
+        servers = frozenset(
+            Socket(address, "tcp", port) for host, port in self._servers for address in self._addresses.get(host, ())
+        )
+        if not has_claims and not self._pods:
+            return Host(servers=servers)
+        addresses, found = await asyncio.to_thread(lambda: (local_addresses(), listeners()))
+        if not self._own_network:
+            found -= self._pods.keys()  # such a runtime may itself listen on its pods' hostPorts, to reserve them
+        return Host(frozenset(addresses), frozenset(found), frozenset(self._pods), servers)
+
+    def report(self, problems: Mapping[Socket, str], record: Record) -> None:
+        """Takes the current problems of hostPorts, and records one Event for each of their pods."""
+        pods = {self._pods[port]["metadata"]["uid"]: port for port in problems}
+        for uid in pods.keys() - self._reported:
+            meta = self._pods[pods[uid]]["metadata"]
+            pod = {"apiVersion": "v1", "kind": "Pod", "namespace": meta["namespace"], "name": meta["name"], "uid": uid}
+            record(Event(pod, REASON, problems[pods[uid]], "Warning"))
+        self._reported = set(pods)

@@ -1,0 +1,157 @@
+"""Decides who gets a port on an address outside the Service range. The first of these that wants it has it:
+
+    1. the cluster itself          4. a node port
+    2. a program of this host      5. a load balancer
+    3. a pod's hostPort            6. an external IP
+
+Among equals, the oldest Service wins. Only a host knows its programs, so the addresses of other nodes are left to their
+own proxies.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from knarr.network.linux.listeners import Socket
+from knarr.network.merging import Merged
+from knarr.network.services import Key, Service
+
+Port = tuple[str, int]
+"""Protocol and number."""
+ASSIGNED, CHOSEN = "assigned", "chosen"
+"""Ranks, which sort in this order: an allocator or a controller gave the port, or the Service's author chose it."""
+CLUSTER, PROGRAM = "the cluster", "a program of the host"
+
+
+class Host(NamedTuple):
+    """addresses: of all its links. listeners: of its programs. host_ports: of its pods. servers: the masters and the
+    members of etcd, where the address "" stands for one that is not known yet."""
+
+    addresses: frozenset[str] = frozenset()
+    listeners: frozenset[Socket] = frozenset()
+    host_ports: frozenset[Socket] = frozenset()
+    servers: frozenset[Socket] = frozenset()
+
+
+class PortOwners:
+    """reserved: the cluster's own ports on each host."""
+
+    def __init__(self, node: str, reserved: frozenset[Port] = frozenset()) -> None:
+        self._node, self._reserved = node, reserved
+        self._host = Host()
+        self._public_ports: dict[Port, str] = {}
+        self._nodes: dict[str, frozenset[str]] = {}
+        self._node_addresses: Counter[str] = Counter()
+        self._own: frozenset[str] = frozenset()
+        self._claims: Merged[Key] = Merged()
+        self._claims.take()
+        self._created: dict[Key, str] = {}
+
+    def set_node(self, name: str, addresses: frozenset[str]) -> frozenset[str]:
+        """Takes no addresses for a deleted Node. Returns those that have changed."""
+        before = self._nodes.pop(name, frozenset())
+        if addresses:
+            self._nodes[name] = addresses
+        self._node_addresses.update(addresses)
+        for address in before:
+            self._node_addresses[address] -= 1
+            if not self._node_addresses[address]:
+                del self._node_addresses[address]
+        self._own = self._host.addresses.union(self._nodes.get(self._node, ()))
+        return before ^ addresses
+
+    def set_host(self, host: Host) -> tuple[set[str], set[Key]]:
+        """Returns the addresses and the Services that the change affects."""
+        before, self._host = self._host, host
+        self._own = host.addresses.union(self._nodes.get(self._node, ()))
+        users = ((host.host_ports, "a pod"), (host.listeners, PROGRAM))
+        self._public_ports = {each[1:]: user for sockets, user in users for each in sockets if not each.is_loopback}
+        sockets = (before.listeners ^ host.listeners) | (before.host_ports ^ host.host_ports)
+        addresses = {each.address for each in before.servers ^ host.servers} | (before.addresses ^ host.addresses)
+        return addresses, set(self._claimants(each._replace(address="").key for each in sockets))
+
+    def is_other_node(self, address: str) -> bool:
+        return address in self._node_addresses and address not in self._own
+
+    def claim(self, key: Key, service: Service | None) -> set[Key]:
+        """Replace the claims of a Service. Returns the other Services that gain or lose a port by that."""
+        claims: dict[str, dict[str, Key]] = {ASSIGNED: {}, CHOSEN: {}}
+        for rank, socket in _wanted(service) if service else ():
+            claims[rank][socket.key] = key
+        before = self._created.pop(key, None)
+        for rank, part in claims.items():
+            if before is not None and not (service and part and service.created == before):
+                self._claims.put((rank, before, *key), {})
+            if service and part:
+                self._claims.put((rank, service.created, *key), {"": part})
+                self._created[key] = service.created
+        changes = self._claims.take() or []
+        affected = {each for change in changes for each in (change.before, change.after) if each}
+        affected.update(self._claimants(change.key for change in changes if change.key[0].isalpha()))
+        return affected - {key}
+
+    def _claimants(self, node_ports: Iterable[str]) -> Iterator[Key]:
+        """The Services that have these ports on any address of this host."""
+        for port in node_ports:
+            keys = (port, *(f"{address} . {port}" for address in self._own))
+            yield from filter(None, (self._claims.get("", key) for key in keys))
+
+    def denied(self, service: Service) -> dict[Socket, str]:
+        """Those of its claims that the Service does not get, and who has each."""
+        return {socket: user for rank, socket in _wanted(service) if (user := self._user(service, rank, socket))}
+
+    def _user(self, service: Service, rank: str, socket: Socket) -> str:
+        address, protocol, port = socket
+        if self._claims.get("", socket.key) != service.key:
+            return "another Service"
+        if not address:
+            if (protocol, port) in self._reserved:
+                return CLUSTER
+            # The listener on a health check port is the proxy itself.
+            return "" if port == service.health_port else self._public_ports.get((protocol, port), "")
+        anywhere = Socket("", protocol, port)
+        if rank == ASSIGNED and not service.balanced and address not in self._node_addresses:
+            # Balancers such as kube-vip add the Service's own address to a link. Its port 22 is not that of sshd.
+            is_cluster = address in self._own and socket in self._host.servers
+            return CLUSTER if is_cluster else PROGRAM if socket in self._host.listeners else ""
+        if not self._host.servers.isdisjoint((socket, anywhere)):
+            return CLUSTER
+        if address not in self._own:
+            return ""
+        if user := self._host_user(socket):
+            return user
+        if not self._host.host_ports.isdisjoint((socket, anywhere)):
+            return "a pod"
+        return "" if self._claims.get("", anywhere.key) in (None, service.key) else "another Service"
+
+    def _host_user(self, socket: Socket) -> str:
+        if socket[1:] in self._reserved:
+            return CLUSTER
+        return "" if self._host.listeners.isdisjoint((socket, socket._replace(address=""))) else PROGRAM
+
+    def denied_host_ports(self) -> Iterator[tuple[Socket, Socket, str]]:
+        """Each hostPort that would take a port of the host: as the pod has it, on one address, and who uses that."""
+        used = self._reserved | {each[1:] for each in self._host.listeners}
+        for wanted in sorted(each for each in self._host.host_ports if each[1:] in used):
+            for address in sorted(self._own & {wanted.address} if wanted.address else self._own):
+                if user := self._host_user(socket := wanted._replace(address=address)):
+                    yield wanted, socket, user
+
+
+def _wanted(service: Service) -> Iterator[tuple[str, Socket]]:
+    if not service.has_rules:
+        return
+    if service.health_port:
+        yield ASSIGNED, Socket("", "tcp", service.health_port)
+    for port in service.ports:
+        if port.node_port:
+            yield ASSIGNED, Socket("", port.protocol, port.node_port)
+        for address in service.addresses_for(port):
+            yield ASSIGNED if address in service.balancers else CHOSEN, Socket(address, port.protocol, port.port)
+
+
+def denial_message(socket: Socket, user: str) -> str:
+    port = f"port {socket.port}/{socket.protocol.upper()}"
+    return f"{f'{port} of {socket.address}' if socket.address else f'node {port}'} is ignored: {user} uses it"

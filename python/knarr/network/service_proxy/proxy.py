@@ -1,0 +1,140 @@
+"""Watches Services and EndpointSlices, and updates nftables and DNS accordingly.
+
+Changes are collected for a moment and applied together. If the kernel refuses a change, the whole table is loaded
+again. Nothing is applied until the first lists are complete; until then, the table of the previous process stays in
+use.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch
+from knarr.network.nft import HINT, ServiceTable
+from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.pod_routes.pod_ranges import networks
+from knarr.network.reconcile import reconcile
+from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible
+from knarr.network.service_proxy.host_scanner import HostScanner
+from knarr.network.service_proxy.metrics import SyncTimer
+from knarr.network.service_proxy.service_state import Names, State
+from knarr.network.services import Key, Object, addresses_of
+from knarr.network.values import Warn, ignore
+from knarr.network.watches import NAMESPACES, Record, Watch
+
+log = logging.getLogger("knarr.network")
+
+SERVICES = Resource("", "v1", "services", "Service")
+SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+ZONE_LABEL = "topology.kubernetes.io/zone"
+BUSY_GATHER_SECONDS = 0.06
+"""Most of a round's cost is the same for one change as for several."""
+SCAN_SECONDS = 1.0
+"""A round looks at the host's ports again after this long, or if a Service may want another one."""
+
+
+class Proxy:
+    """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once that has all Services.
+
+    answered_here: Service addresses that this node serves itself (cluster DNS), which the table leaves out.
+    own_node: returns this node's Node object.
+    """
+
+    def __init__(
+        self,
+        client: Client,
+        record: Record,
+        node: str,
+        table: ServiceTable,
+        names: Names | None = None,
+        answered_here: frozenset[str] = frozenset(),
+        own_node: Callable[[], Mapping[str, Any]] = dict,
+        scanner: HostScanner | None = None,
+    ) -> None:
+        self._record, self._scanner, self._scan_at = record, scanner or HostScanner(), 0.0
+        self._own_node = own_node
+        self.table = table
+        self.names = names
+        self.state = state = State(node, answered_here, self._scanner.reserved)
+        self._timer = SyncTimer()
+        self.synced = asyncio.Event()
+        self.changed = Latch()
+        self.pacer = Pacer()
+        self._alarm = Alarm(self.pacer, self.changed.set)
+        self.services = Watch(
+            client, SERVICES, record, self.changed, state.put_service, state.remove_service, pacer=Pacer()
+        )
+        self.slices = Watch(client, SLICES, record, self.changed, self._put_slice, self._remove_slice, pacer=Pacer())
+        self._informers = [self.services.informer, self.slices.informer]
+        if names:
+            namespaces = Watch(
+                client,
+                NAMESPACES,
+                record,
+                self.changed,
+                lambda item, _warn: names.put_namespace(item["metadata"]["name"]),
+                lambda key: names.remove_namespace(key[1]),
+            )
+            self._informers.append(namespaces.informer)
+
+    def set_node(self, name: str, node: Object | None) -> None:
+        """Takes each Node of the cluster; None if it was deleted."""
+        listed = ((node or {}).get("status") or {}).get("addresses") or ()
+        addresses = [each.get("address", "") for each in listed if each.get("type") in ("InternalIP", "ExternalIP")]
+        self.state.set_node(name, addresses_of(addresses, ignore))
+        if self.state.dirty:
+            self.changed.set()
+
+    def rescan(self) -> None:
+        """The hostPorts have changed."""
+        self._scan_at = 0.0
+        self.changed.set()
+
+    def _put_slice(self, item: dict[str, Any], warn: Warn) -> None:
+        self.state.put_slice(item, warn)
+        self._timer.put(item)
+
+    def _remove_slice(self, key: Key) -> None:
+        self.state.remove_slice(key)
+        self._timer.remove(key)
+
+    async def run(self) -> None:
+        """Watch the API until cancelled."""
+        async with asyncio.TaskGroup() as tasks, HealthPorts(PROXY_PORT, status_port=STATUS_PORT) as health:
+            tasks.create_task(self._scanner.resolve_names())
+            for informer in self._informers:
+                tasks.create_task(informer.run())
+            await self.services.wait_listed()
+            await self.slices.wait_listed()
+            await reconcile(lambda: self._timed_step(health), HINT, self.changed, BUSY_GATHER_SECONDS)
+
+    async def _timed_step(self, health: HealthPorts) -> None:
+        with self._timer.sync():
+            await self.step(health)
+
+    async def step(self, health: HealthPorts) -> None:
+        """Bring DNS and the kernel up to date. Raises NftError, OSError."""
+        node, state = self._own_node(), self.state
+        state.set_zone((node.get("metadata", {}).get("labels") or {}).get(ZONE_LABEL, ""))
+        state.set_pod_ranges(networks(self.table.cluster_cidr))
+        health.begin_update(is_eligible(node))
+        is_first = not self.synced.is_set()
+        if state.unscanned or time.monotonic() >= self._scan_at:
+            self._scan_at = time.monotonic() + SCAN_SECONDS
+            host = await self._scanner.scan(is_first or bool(state.exposed))
+            self._scanner.report(state.set_host(host), self._record)
+            state.unscanned.clear()
+        # The first round replaces the table of the previous process, so no Service can wait.
+        await run_in_turns(state.settle_all(self.names) if is_first else state.settle_round(self.names, self.pacer))
+        self.synced.set()
+        self.services.report_conflicts(dict(state.problems))
+        touched = await self.table.follow(state.desired)
+        await health.apply({port: (key, endpoints) for key, (port, endpoints) in state.checked.items()})
+        self._alarm.set(state.dirty)
+        if touched:
+            log.debug("services applied: %d elements changed", touched)

@@ -1,0 +1,68 @@
+"""Routes to the Service ranges, on a host without a default route.
+
+The kernel looks for a route before it applies the Services' rules to a connection of the host itself. Without one, pods
+in the host's network reach no Service. No packet to a Service takes these routes, and they end with their link.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Mapping
+from ipaddress import IPv4Network
+from typing import Any
+
+from knarr.client import Client, Resource
+from knarr.kits.tasks import Latch
+from knarr.network.linux.links import LINK, ip, links
+from knarr.network.reconcile import CHECK_SECONDS, reconcile
+from knarr.network.services import Key, Object
+from knarr.network.values import Warn, parse_each, parse_network
+from knarr.network.watches import Record, Watch
+
+SERVICE_CIDRS = Resource("networking.k8s.io", "v1", "servicecidrs", "ServiceCIDR", namespaced=False)
+ELSEWHERE = "192.0.2.1"  # an address for documentation, which only a default route leads to
+METRIC = "65535"  # a route that the administrator adds wins
+
+
+class ServiceRoutes:
+    """own_node: returns this node's Node object."""
+
+    def __init__(self, client: Client, record: Record, own_node: Callable[[], Mapping[str, Any]]) -> None:
+        self._own_node, self._changed = own_node, Latch()
+        self._ranges: dict[str, list[IPv4Network]] = {}
+        self._watch = Watch(client, SERVICE_CIDRS, record, self._changed, self._put, self._remove)
+
+    def _put(self, item: Object, warn: Warn) -> None:
+        ranges = parse_each(parse_network, (item.get("spec") or {}).get("cidrs"), warn)
+        self._ranges[item["metadata"]["name"]] = [each for each in ranges if isinstance(each, IPv4Network)]
+
+    def _remove(self, key: Key) -> None:
+        self._ranges.pop(key[1], None)
+
+    async def run(self) -> None:
+        """Until cancelled. Most hosts have a default route, and so never watch the ranges."""
+        while has_route(ELSEWHERE):  # noqa: ASYNC110 - the kernel's table changes
+            await asyncio.sleep(CHECK_SECONDS)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch.informer.run())
+            await reconcile(self._step, "add a default route", self._changed)
+
+    async def _step(self) -> None:
+        addresses = (self._own_node().get("status") or {}).get("addresses") or []
+        own = [each["address"] for each in addresses if each.get("type") == "InternalIP" and ":" not in each["address"]]
+        missing = [each for ranges in self._ranges.values() for each in ranges if not has_route(str(each[0]))]
+        if own and missing and not own[0].startswith("127."):
+            await asyncio.to_thread(add_routes, missing, own[0])
+
+
+def has_route(address: str) -> bool:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:  # connecting a datagram socket sends nothing
+        return probe.connect_ex((address, 9)) == 0
+
+
+def add_routes(ranges: list[IPv4Network], source: str) -> None:
+    """Does nothing before cluster DNS has set up the link, or while the host lacks the address. Raises OSError."""
+    if any("UP" in link["flags"] for link in links("show", LINK)):
+        for each in ranges:
+            ip("route", "replace", str(each), "dev", LINK, "src", source, "metric", METRIC, tolerate="Invalid prefsrc")

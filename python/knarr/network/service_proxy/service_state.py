@@ -1,0 +1,268 @@
+"""Every Service with its endpoints, and the elements, DNS records and health checks that follow from them."""
+
+from __future__ import annotations
+
+import logging
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address, IPv4Network
+from typing import Protocol
+
+from knarr.kits.tasks import describe_error
+from knarr.network.elements import Desired, Elements, Numbering, elements_of
+from knarr.network.linux.listeners import Socket
+from knarr.network.pacing import ELEMENT_CPU_SECONDS, Pacer
+from knarr.network.service_proxy.health import local_endpoints
+from knarr.network.service_proxy.port_owners import Host, Port, PortOwners, denial_message
+from knarr.network.service_proxy.service_limits import (
+    ENTRIES_MAX,
+    NAMESPACE_ENTRIES_MAX,
+    NAMESPACE_HEALTH_PORTS_MAX,
+    Shares,
+    fit,
+)
+from knarr.network.services import Backends, Key, Object, Service, Slice, service_of, slice_of
+from knarr.network.values import Warn
+
+log = logging.getLogger("knarr.network")
+
+MASTERS = ("default", "kubernetes")
+"""The EndpointSlice that has the masters' addresses, also of those without a Node."""
+ROUND_CPU_SECONDS = 0.2
+"""After this, a namespace's further Services wait for the next round."""
+
+
+class Names(Protocol):
+    """Receives the DNS data of Services: the cluster's DNS server."""
+
+    def put(self, service: Service, backends: Backends) -> None: ...
+    def remove(self, key: Key) -> None: ...
+    def put_namespace(self, name: str) -> None: ...
+    def remove_namespace(self, name: str) -> None: ...
+
+
+@dataclass(slots=True)
+class State:
+    """dirty: the changed Services of each namespace, in order. cluster_users, external_users: the Services by these
+    addresses. exposed: those with external addresses or node ports. unscanned: those of them that have changed since
+    the host was last scanned. checked: the port and the local endpoints of each health check. problems: for Events."""
+
+    node: str
+    answered_here: frozenset[str] = frozenset()
+    reserved: frozenset[Port] = frozenset()
+    services: dict[Key, Service] = field(default_factory=dict)
+    backends: dict[Key, Backends] = field(default_factory=dict)
+    slices: dict[Key, Slice] = field(default_factory=dict)
+    numbering: dict[Key, Numbering] = field(default_factory=dict)
+    dirty: dict[str, OrderedDict[Key, None]] = field(default_factory=dict)
+    cluster_users: dict[str, list[Key]] = field(default_factory=dict)
+    external_users: dict[str, list[Key]] = field(default_factory=dict)
+    exposed: set[Key] = field(default_factory=set)
+    unscanned: set[Key] = field(default_factory=set)
+    checked: dict[Key, tuple[int, int]] = field(default_factory=dict)
+    problems: dict[Key, str] = field(default_factory=dict)
+    desired: Desired = field(default_factory=Desired)
+    zone: str = ""
+    pod_ranges: list[IPv4Network] = field(default_factory=list)
+    _entries: Shares = field(default_factory=lambda: Shares(NAMESPACE_ENTRIES_MAX))
+    _health_ports: Shares = field(default_factory=lambda: Shares(NAMESPACE_HEALTH_PORTS_MAX))
+    _owners: PortOwners = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._owners = PortOwners(self.node, self.reserved)
+
+    def set_zone(self, zone: str) -> None:
+        if zone != self.zone:
+            self.zone = zone
+            self._mark(self.services)
+
+    def set_pod_ranges(self, ranges: list[IPv4Network]) -> None:
+        if ranges != self.pod_ranges:
+            self.pod_ranges = ranges
+            self._mark(self.exposed)
+
+    def set_node(self, name: str, addresses: Iterable[str]) -> None:
+        self._mark_users(self._owners.set_node(name, frozenset(each for each in addresses if ":" not in each)))
+
+    def set_host(self, host: Host) -> dict[Socket, str]:
+        """Returns the problems of hostPorts."""
+        addresses, services = self._owners.set_host(host)
+        self._mark_users(addresses)
+        self._mark(services)
+        denied = list(self._owners.denied_host_ports())
+        self.desired.put((), Elements({"host_owned": {socket.key: "" for _, socket, _ in denied}} if denied else {}))
+        return {wanted: f"host {denial_message(socket, user)}" for wanted, socket, user in denied}
+
+    def put_service(self, item: Object, warn: Warn) -> None:
+        service = service_of(item, warn)
+        if self.services.get(key := service.key) == service:
+            return
+        self._replace_service(key, service)
+        if service.external_addresses or any(port.node_port for port in service.ports):
+            self.exposed.add(key)
+            self.unscanned.add(key)
+
+    def remove_service(self, key: Key) -> None:
+        self._replace_service(key, None)
+
+    def _replace_service(self, key: Key, service: Service | None) -> None:
+        old, new = self.services.pop(key, None) or Service(*key), service or Service(*key)
+        if service:
+            self.services[key] = service
+        self.exposed.discard(key)
+        self.unscanned.discard(key)
+        self._mark([key])
+        _update_index(self.external_users, key, old.external_addresses, new.external_addresses)
+        # A Service's cluster address also decides whether others may have it as an external one.
+        self._mark_users(_update_index(self.cluster_users, key, old.cluster_addresses, new.cluster_addresses))
+
+    def _mark(self, keys: Iterable[Key]) -> None:
+        for key in keys:
+            self.dirty.setdefault(key[0], OrderedDict())[key] = None
+
+    def _mark_users(self, addresses: Iterable[str]) -> None:
+        self._mark(key for address in addresses for key in self.external_users.get(address, ()))
+
+    def put_slice(self, item: Object, warn: Warn) -> None:
+        new = slice_of(item, self.node, warn)
+        old = self.slices.get(key := (new.namespace, new.name))
+        if old == new:
+            return
+        if old is not None and old.service != new.service:
+            self.remove_slice(key)
+        self.slices[key] = new
+        if key == MASTERS:
+            self.set_node("", (each.address for each in new.endpoints))
+        if new.service:
+            owner = (new.namespace, new.service)
+            self.backends.setdefault(owner, Backends()).slices[new.name] = new
+            self._mark([owner])
+
+    def remove_slice(self, key: Key) -> None:
+        old = self.slices.pop(key, None)
+        if old is None or not old.service:
+            return
+        owner = (old.namespace, old.service)
+        behind = self.backends.get(owner)
+        if behind is not None:
+            behind.slices.pop(old.name, None)
+            if not behind.slices:
+                del self.backends[owner]
+        self._mark([owner])
+
+    def settle(self, names: Names | None) -> Desired:
+        """Process all changed Services at once; returns the elements of all Services."""
+        while self.dirty:
+            for _ in self.settle_all(names):
+                pass
+        return self.desired
+
+    def settle_all(self, names: Names | None) -> Iterator[None]:
+        """Process the changed Services, one in each step. The oldest are the first to get their namespace's share."""
+        for _ in range(2):  # the second pass is for those that have lost a port in the first
+            keys = [key for queue in self.dirty.values() for key in queue]
+            for key in sorted(keys, key=lambda key: (self.services[key].created if key in self.services else "", key)):
+                del self.dirty[key[0]][key]
+                self._settle(key, names)
+                yield
+        self.dirty = {namespace: queue for namespace, queue in self.dirty.items() if queue}
+
+    def settle_round(self, names: Names | None, pacer: Pacer) -> Iterator[None]:
+        """The same for as many as each namespace has time for."""
+        for namespace in list(self.dirty):
+            queue, end = self.dirty[namespace], pacer.charged_seconds + ROUND_CPU_SECONDS
+            while queue and not pacer.delay(namespace) and pacer.charged_seconds < end:
+                if next(iter(queue)) in self.unscanned:
+                    break
+                with pacer.charging(namespace):
+                    changed = self._settle(queue.popitem(last=False)[0], names)
+                pacer.charge(namespace, changed * ELEMENT_CPU_SECONDS)
+                yield
+            if not queue:
+                del self.dirty[namespace]
+
+    def _settle(self, key: Key, names: Names | None) -> int:
+        """Returns the number of changed elements."""
+        problems: list[str] = []
+        elements = Elements()
+        self.checked.pop(key, None)
+        try:
+            if service := self.services.get(key):
+                elements = self._elements(service, names, problems.append)
+            else:
+                self._release(key, names)
+        except Exception as error:
+            log.exception("could not process a Service: key=%s", key)
+            problems = [f"this Service is ignored: {describe_error(error)}"]
+        self.problems.pop(key, None)
+        if problems:
+            self.problems[key] = "; ".join(problems)
+        return self.desired.put(key, elements)
+
+    def _release(self, key: Key, names: Names | None) -> None:
+        self.numbering.pop(key, None)
+        self._mark([*self._owners.claim(key, None), *self._entries.hold(key, 0), *self._health_ports.hold(key, 0)])
+        if names:
+            names.remove(key)
+
+    def _elements(self, service: Service, names: Names | None, warn: Warn) -> Elements:
+        key = service.key
+        service, behind = self._within_limits(self._with_usable_addresses(service, warn), warn)
+        if names:
+            names.put(service, behind)
+        self._mark(self._owners.claim(key, service))
+        if denied := self._owners.denied(service):
+            warn(denial_message(*min(denied.items())))
+        is_checked = service.has_rules and service.health_port and ("", "tcp", service.health_port) not in denied
+        self._set_health_check(key, service.health_port if is_checked else 0, behind, warn)
+        if not self.answered_here.isdisjoint(service.cluster_addresses):
+            return Elements()
+        return elements_of(service, behind, self.numbering.setdefault(key, {}), self.zone, denied)
+
+    def _with_usable_addresses(self, service: Service, warn: Warn) -> Service:
+        if not service.external_addresses:
+            return service
+        here = [each for each in service.external_addresses if ":" not in each and not self._owners.is_other_node(each)]
+        if taken := {address: use for address in here if (use := self._other_use(address, service))}:
+            warn("the external address {} is {} and is ignored".format(*min(taken.items())))
+        return service.with_external(each for each in here if each not in taken)
+
+    def _other_use(self, address: str, service: Service) -> str:
+        if address in self.answered_here or any(other != service.key for other in self.cluster_users.get(address, ())):
+            return "another Service's cluster IP"
+        if address not in service.balancers and any(IPv4Address(address) in each for each in self.pod_ranges):
+            return "in the range of the pods"
+        return ""
+
+    def _within_limits(self, service: Service, warn: Warn) -> tuple[Service, Backends]:
+        key = service.key
+        available = min(self._entries.available(key), ENTRIES_MAX)
+        fitted = fit(service, self.backends.get(key, Backends()), available)
+        self._mark(self._entries.hold(key, fitted.entries, available < min(fitted.needed, ENTRIES_MAX)))
+        if fitted.omitted:
+            own = f"its addresses, ports and endpoints multiply to more than {ENTRIES_MAX} entries"
+            shared = f"the Services of its namespace need more than {NAMESPACE_ENTRIES_MAX} entries"
+            why = own if fitted.needed > ENTRIES_MAX else shared
+            warn(f"some of its {' and '.join(fitted.omitted)} are ignored: {why}")
+        return fitted.service, fitted.backends
+
+    def _set_health_check(self, key: Key, port: int, behind: Backends, warn: Warn) -> None:
+        must_wait = bool(port) and not self._health_ports.available(key)
+        self._mark(self._health_ports.hold(key, bool(port), must_wait))
+        if must_wait:
+            warn(f"its healthCheckNodePort is ignored: a namespace may have {NAMESPACE_HEALTH_PORTS_MAX}")
+        elif port:
+            self.checked[key] = port, local_endpoints(behind)
+
+
+def _update_index(users: dict[str, list[Key]], key: Key, before: Iterable[str], after: Iterable[str]) -> set[str]:
+    """Returns the addresses that have changed."""
+    old, new = set(before), set(after)
+    for address in new - old:
+        users.setdefault(address, []).append(key)
+    for address in old - new:
+        users[address].remove(key)
+        if not users[address]:
+            del users[address]
+    return old ^ new
