@@ -16,7 +16,7 @@ from pathlib import Path
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import load_kubeconfig
-from knarr.client.workloads import PODS
+from knarr.client.resources import PODS
 from knarr.load.nodes import HollowNodes
 from playwright.sync_api import Page
 

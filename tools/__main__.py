@@ -17,6 +17,7 @@ GENERATORS = {
     "natives": ("tools.gen_natives", "the list of the kinds' Rust files"),
     "names": ("tools.gen_names", "what Kubernetes' tables say of each kind: names, scope, verbs, columns"),
     "kinds": ("tools.gen_kinds", "the built-in kinds' documents, for the Rust tests that judge them"),
+    "resources": ("tools.gen_resources", "a constant for each built-in resource, for clients"),
     "roles": ("tools.gen_roles", "the controllers' roles, from what they declare to write"),
     "types": ("tools.gen_types", "the fields of every stable kind, for editors and type checkers"),
     "endpoints": ("tools.gen_endpoints", "docs/reference/endpoints.md: every endpoint, and its language"),

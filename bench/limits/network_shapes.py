@@ -12,6 +12,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.objects import Object
 from knarr.network.dns import ClusterDns
 from knarr.network.nft import Nft, PolicyTable, ServiceTable
 from knarr.network.policy import policy_state
@@ -19,7 +20,7 @@ from knarr.network.policy.policies import RULES_MAX
 from knarr.network.policy.policy_state import NAMESPACE_SETS_MAX
 from knarr.network.service_proxy import service_state
 from knarr.network.service_proxy.service_limits import ENTRIES_MAX
-from knarr.network.services import EXTERNAL_IPS_MAX, SERVICE_NAME, SOURCE_RANGES_MAX, Object
+from knarr.network.services import EXTERNAL_IPS_MAX, SERVICE_NAME, SOURCE_RANGES_MAX
 from knarr.network.values import ignore
 
 from bench.limits.node import NodeShape

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, ClassVar
 
+from knarr.kits.objects import Object
 from knarr.kits.text.gofmt import quoted
 
 __all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 
-Object = dict[str, Any]
 
 # Reasons of causes that belong to a field, as in `details.causes[].reason`.
 CAUSE_REASONS = (

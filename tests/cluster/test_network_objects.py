@@ -17,6 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from knarr.client.errors import ApiError
 from knarr.client.events import Event
+from knarr.kits.objects import Object
 from knarr.kits.system import netns
 from knarr.network.attachments import LocalPod, LocalPods
 from knarr.network.dns import ClusterDns
@@ -27,7 +28,7 @@ from knarr.network.policy import peer_watches
 from knarr.network.policy.enforcer import Enforcer, NetworkError
 from knarr.network.service_proxy.health import HealthPorts
 from knarr.network.service_proxy.proxy import Proxy
-from knarr.network.services import SERVICE_NAME, Object
+from knarr.network.services import SERVICE_NAME
 from knarr.network.watches import Watch
 
 from .hosts import ip

@@ -15,8 +15,14 @@ from knarr.agent.pods.hooks import HookError, run_hook
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult
 from knarr.agent.volumes import VolumeError, make
+from knarr.client.resources import (
+    ENDPOINT_SLICES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    SERVICES,
+    STORAGE_CLASSES,
+)
 from knarr.controllers import endpointslice
-from knarr.controllers.runtime.objects import CLAIMS, ENDPOINT_SLICES, SERVICES, STORAGE_CLASSES, VOLUMES
 from knarr.errors import Conflict, Invalid
 from knarr.network.services import service_of
 
@@ -146,9 +152,9 @@ def test_slices_have_the_target_port_and_application_protocol() -> None:
 def test_local_path_rejects_what_only_a_driver_can_do(spec: dict[str, Any], reason: str) -> None:
     world = storage.world()
     claim = storage.claim(world, "c", **storage.CHOSEN)
-    world.put(CLAIMS, claim | {"spec": claim["spec"] | spec})
+    world.put(PERSISTENT_VOLUME_CLAIMS, claim | {"spec": claim["spec"] | spec})
     world.settle()
-    assert not world.of(VOLUMES)
+    assert not world.of(PERSISTENT_VOLUMES)
     assert any(event == "ProvisioningFailed" and reason in text for event, text in world.events)
 
 
@@ -157,7 +163,7 @@ def test_a_new_volume_has_the_reclaim_policy_of_its_class() -> None:
     world.put(STORAGE_CLASSES, world.objects[STORAGE_CLASSES, "", "local-path"] | {"reclaimPolicy": "Retain"})
     storage.claim(world, "c", **storage.CHOSEN)
     world.settle()
-    assert [each["spec"]["persistentVolumeReclaimPolicy"] for each in world.of(VOLUMES)] == ["Retain"]
+    assert [each["spec"]["persistentVolumeReclaimPolicy"] for each in world.of(PERSISTENT_VOLUMES)] == ["Retain"]
 
 
 def test_a_claim_binds_only_to_a_volume_with_its_labels_mode_and_attributes() -> None:
@@ -170,9 +176,12 @@ def test_a_claim_binds_only_to_a_volume_with_its_labels_mode_and_attributes() ->
         ("right", {"disk": "a"}, desired),
     ):
         volume = storage.volume(world, name, "2Gi" if name == "right" else "1Gi", **spec)
-        world.put(VOLUMES, volume | {"metadata": volume["metadata"] | {"labels": labels}})
+        world.put(PERSISTENT_VOLUMES, volume | {"metadata": volume["metadata"] | {"labels": labels}})
     claim = storage.claim(world, "c", cls="")
-    world.put(CLAIMS, claim | {"spec": claim["spec"] | desired | {"selector": {"matchLabels": {"disk": "a"}}}})
+    world.put(
+        PERSISTENT_VOLUME_CLAIMS,
+        claim | {"spec": claim["spec"] | desired | {"selector": {"matchLabels": {"disk": "a"}}}},
+    )
     world.settle()
     assert storage.state(world)["c"] == ("Bound", "right")
 

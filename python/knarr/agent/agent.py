@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.client import Connection, HttpClient, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
+from knarr.client.resources import NODES, PODS, SERVICES
 from knarr.kits.tasks import Latch, TaskFailure, TaskSet, describe_error, report_healthy
 from knarr.kits.text.quantity import amount, whole
 from knarr.network.linux import links
@@ -37,7 +38,7 @@ from .node.housekeeping import Housekeeper
 from .node.machine import check_reserved, unreserved
 from .node.pressure import THRESHOLDS, refusal
 from .node.qos_cgroups import QosGroups
-from .node.status import NODES, STATUS_TASK, NodeStatus
+from .node.status import STATUS_TASK, NodeStatus
 from .node.teardown import end_sandboxes, pods_on_disk
 from .node.used_ports import UsedPorts
 from .node.volume_report import VolumeReport
@@ -47,11 +48,10 @@ from .pods.env import LINKED_FIELDS, linked_fields
 from .pods.observed import Rejection
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
-from .pods.referenced_objects import SERVICES, Objects, Tokens
+from .pods.referenced_objects import Objects, Tokens
 from .pods.resize import Hindrance, hindrance
 from .pods.shared import Shared
 from .pods.status import Host
-from .pods.status_reporter import PODS
 from .pods.worker import PodWorker
 from .pools import USER_AGENT, FairClient, Pools
 from .runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox

@@ -15,7 +15,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
-Json = dict[str, Any]
+from knarr.kits.objects import Object
+
 Kind = Mapping[str, Any]
 GroupVersion = tuple[str, str]
 
@@ -68,7 +69,7 @@ class Registered(NamedTuple):
     aggregated discovery; None while a server is unavailable."""
 
     priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
-    remote: Mapping[GroupVersion, list[Json] | None] = MappingProxyType({})
+    remote: Mapping[GroupVersion, list[Object] | None] = MappingProxyType({})
 
 
 _NONE: Final = Registered()
@@ -141,7 +142,7 @@ def etag(document: bytes) -> str:
     return f'"{hashlib.sha512(document).hexdigest().upper()}"'
 
 
-def api_versions(server_address: str) -> Json:
+def api_versions(server_address: str) -> Object:
     """`/api`."""
     return {
         "kind": "APIVersions",
@@ -150,19 +151,19 @@ def api_versions(server_address: str) -> Json:
     }
 
 
-def _group(group: str, versions: Sequence[str]) -> Json:
+def _group(group: str, versions: Sequence[str]) -> Object:
     listed = [{"groupVersion": group_version(group, v), "version": v} for v in versions]
     return {"name": group, "versions": listed, "preferredVersion": listed[0]}
 
 
-def paths(kinds: Iterable[Kind], registered: Registered = _NONE) -> Json:
+def paths(kinds: Iterable[Kind], registered: Registered = _NONE) -> Object:
     """`/`: the list of paths."""
     listed = groups(kinds, registered)
     versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in listed.items() for v in ("", *vs)]
     return {"paths": sorted([*FIXED_PATHS, *versions])}
 
 
-def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Json:
+def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Object:
     """`/apis`."""
     listed = [_group(group, versions) for group, versions in groups(kinds, registered).items()]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": listed}
@@ -171,7 +172,7 @@ def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Jso
 _CUSTOM_VERBS: Final = ("delete", "deletecollection", "get", "list", "patch", "create", "update", "watch")
 
 
-def api_group(kinds: Iterable[Kind], group: str, registered: Registered = _NONE) -> Json | None:
+def api_group(kinds: Iterable[Kind], group: str, registered: Registered = _NONE) -> Object | None:
     """`/apis/GROUP`; None for a group without kinds."""
     versions = groups(kinds, registered).get(group)
     return {"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)} if versions else None
@@ -181,7 +182,7 @@ def _of(kinds: Iterable[Kind], group: str, version: str) -> list[Kind]:
     return sorted((k for k in kinds if (k["group"], k["version"]) == (group, version)), key=lambda k: str(k["plural"]))
 
 
-def _subresources(kind: Kind) -> list[Json]:
+def _subresources(kind: Kind) -> list[Object]:
     found = list(kind.get("subresources") or ())
     return found if "custom" in kind else sorted(found, key=lambda s: str(s["name"]))
 
@@ -191,7 +192,7 @@ def _verbs(kind: Kind) -> list[str]:
     return [verb for verb in _CUSTOM_VERBS if verb in kind["verbs"]] if "custom" in kind else sorted(kind["verbs"])
 
 
-def _body_of(kind: Kind, sub: Json) -> tuple[str, str, str]:
+def _body_of(kind: Kind, sub: Object) -> tuple[str, str, str]:
     """Group and version (empty if they are the parent's) and kind of a subresource's body."""
     group, version = sub.get("group"), sub.get("version")
     if group is None or version is None or (group, version) == (kind["group"], kind["version"]):
@@ -199,11 +200,11 @@ def _body_of(kind: Kind, sub: Json) -> tuple[str, str, str]:
     return group, version, sub.get("kind") or kind["kind"]
 
 
-def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Json | None:
+def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object | None:
     """`/api/v1` and `/apis/GROUP/VERSION`; None if there are no kinds."""
-    resources: list[Json] = []
+    resources: list[Object] = []
     for kind in _of(kinds, group, version):
-        out: Json = {
+        out: Object = {
             "name": kind["plural"],
             "singularName": kind["singular"],
             "namespaced": kind["namespaced"],
@@ -220,7 +221,7 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Json |
         resources.append(out)
         for sub in _subresources(kind):
             of_group, of_version, name = _body_of(kind, sub)
-            entry: Json = {
+            entry: Object = {
                 "name": f"{kind['plural']}/{sub['name']}",
                 "singularName": "",
                 "namespaced": kind["namespaced"],
@@ -230,18 +231,18 @@ def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Json |
             resources.append(entry | {"kind": name, "verbs": sorted(sub["verbs"])})
     if not resources:
         return None
-    head: Json = {"kind": "APIResourceList"}
+    head: Object = {"kind": "APIResourceList"}
     if group:
         head["apiVersion"] = "v1"
     return head | {"groupVersion": group_version(group, version), "resources": resources}
 
 
-def _response_kind(group: str, version: str, kind: str) -> Json:
+def _response_kind(group: str, version: str, kind: str) -> Object:
     return {"group": group, "version": version, "kind": kind}
 
 
-def _discovered(kind: Kind) -> Json:
-    out: Json = {
+def _discovered(kind: Kind) -> Object:
+    out: Object = {
         "resource": kind["plural"],
         "responseKind": _response_kind("", "", kind["kind"]),
         "scope": "Namespaced" if kind["namespaced"] else "Cluster",
@@ -263,7 +264,7 @@ def _discovered(kind: Kind) -> Json:
     return out | ({"subresources": subs} if subs else {})
 
 
-def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered: Registered) -> Json:
+def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered: Registered) -> Object:
     if version not in registered.remote:
         resources = [_discovered(kind) for kind in _of(kinds, *version)]
     elif (remote := registered.remote[version]) is None:
@@ -273,7 +274,7 @@ def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered
     return {"version": version[1], "resources": resources, "freshness": "Current"}
 
 
-def aggregated(kinds: Sequence[Kind], core: bool, version: str = "v2", registered: Registered = _NONE) -> Json:
+def aggregated(kinds: Sequence[Kind], core: bool, version: str = "v2", registered: Registered = _NONE) -> Object:
     """An APIGroupDiscoveryList: of the core group (`/api`) or of all others (`/apis`). version: v2 or v2beta1."""
     listed = {"": ["v1"]} if core else groups(kinds, registered)
     items = [
@@ -314,6 +315,6 @@ def accepted_form(accept: str) -> str:
     return ""
 
 
-def encode(document: Json) -> bytes:
+def encode(document: Object) -> bytes:
     """JSON in the server's format, with a newline at its end."""
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode() + b"\n"

@@ -12,8 +12,9 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from knarr.apiserver.local import Local, Object
+from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists, Conflict
+from knarr.kits.objects import Object
 
 NAMESPACE: Final = "kube-system"
 KEYS_SECRET: Final = "knarr-keys"

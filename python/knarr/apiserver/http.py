@@ -9,15 +9,15 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from knarr import codec
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
 
-Object = dict[str, Any]
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 JSON = "application/json"
 _YAML = "application/yaml"

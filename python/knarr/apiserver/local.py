@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from typing import Any
 
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
-Object = dict[str, Any]
 Handle = Callable[..., tuple[int, str, bytes]]
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr import _core
-from knarr.apiserver.http import Object
 from knarr.errors import Conflict
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

@@ -15,12 +15,12 @@ from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.openapi import custom_schemas, documents
 from knarr.apiserver.openapi.type_tables import table
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
     from knarr.apiserver.server import ApiServer
 
-Json = dict[str, Any]
 Kind = Mapping[str, Any]
 
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
@@ -66,7 +66,7 @@ class TypeChecks:
         }
         local.request("patch", *_RESOURCE, "", name, "status", _MANAGER, applied, content_type=_APPLY)
 
-    def check(self, policy: Json) -> list[Json]:
+    def check(self, policy: Object) -> list[Object]:
         """The policy's `expressionWarnings`."""
         schemas = Schemas(self._server.kinds, lambda kind: schema_of(self._server, kind))
         typed = [(name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matched(policy, self._server.kinds)]
@@ -86,7 +86,7 @@ def name_of(kind: Kind) -> str:
     return f"{kind['group']}/{kind['version']}, Kind={kind['kind']}"
 
 
-def matched(policy: Json, kinds: Iterable[Kind]) -> list[Kind]:
+def matched(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
     """The kinds that the policy's rules name. A rule with a wildcard says nothing about types."""
     found: dict[str, Kind] = {}
     known = list(kinds)
@@ -114,12 +114,12 @@ class Schemas:
     """Schemas of kinds in which every reference is replaced by what it refers to. schema_of: reads that of a custom
     kind."""
 
-    def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Json]) -> None:
+    def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self._schema_of = schema_of
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
         self._types = documents.Schemas(2, own, table("types")["types"], {})
 
-    def of(self, kind: Kind) -> Json:
+    def of(self, kind: Kind) -> Object:
         if "custom" not in kind:
             definitions = self._types.schemas([kind["type"]])
             return inline(definitions[kind["type"]], definitions)
@@ -134,7 +134,7 @@ class Schemas:
         return schema | {"type": "object", "properties": properties}
 
 
-def inline(schema: Json, definitions: Mapping[str, Json], above: tuple[str, ...] = ()) -> Json:
+def inline(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
     """The schema with all definitions in their places. One that contains itself ends in an object without fields."""
     if "$ref" in schema:
         name = schema["$ref"].removeprefix(_PREFIX)

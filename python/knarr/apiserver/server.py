@@ -19,7 +19,7 @@ from knarr.apiserver.audit import AuditOptions
 from knarr.apiserver.crds.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
 from knarr.apiserver.health import HealthChecks
-from knarr.apiserver.http import Object, Request, Response, Route, StreamedResponse, User
+from knarr.apiserver.http import Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leader_tasks import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.metrics import server_metrics
@@ -31,6 +31,7 @@ from knarr.files.encryption_file import KeyFile
 from knarr.files.scheduler_file import configured
 from knarr.kits import process_metrics
 from knarr.kits.crypto.pem import blocks
+from knarr.kits.objects import Object
 from knarr.kits.package_files import package_file
 from knarr.logs.settings import LogSettings
 

@@ -20,14 +20,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from knarr.codec import Quantity, QuantityError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     import ssl
 
-Object = dict[str, Any]
 Container = tuple[str, str, str]  # namespace, pod, name; of the node itself: three times ""
 
 CPU: Final = "knarr.dev/cpu"

@@ -9,16 +9,14 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
-from datetime import datetime
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.http import PATCH_TYPES, HttpClient
-from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import PODS
+from knarr.client.protocol import Object
+from knarr.client.resources import DAEMON_SETS, PODS
 from knarr.kits.text.gofmt import duration
-
-DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
+from knarr.kits.text.timestamps import parse_time
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
 _POLL_SECONDS: Final = 1.0
@@ -79,7 +77,7 @@ def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) 
 def is_overdue(pod: Object, options: Options) -> bool:
     """Whether a pod should have been gone for so long that nobody waits for it. Its node may be dead."""
     deadline, seconds = pod["metadata"].get("deletionTimestamp"), options.skip_wait_for_delete_timeout
-    return bool(seconds > 0 and deadline and time.time() - datetime.fromisoformat(deadline).timestamp() > seconds)
+    return bool(seconds > 0 and deadline and time.time() - parse_time(deadline).timestamp() > seconds)
 
 
 def _daemon_set(pod: Object) -> str:

@@ -18,12 +18,13 @@ from typing import Any, Final, Literal, NamedTuple
 
 from knarr.client.errors import NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient, Step, Written
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import EVENTS
 from knarr.kits import clock
+from knarr.kits.text.timestamps import format_time
 
 _log = logging.getLogger(__name__)
 
-EVENTS: Final = Resource("", "v1", "events", "Event")
 _BURST: Final = 25
 _REFILL: Final = 300.0  # seconds until one more event is allowed
 _SIMILAR_MAX: Final = 10
@@ -109,7 +110,7 @@ class Recorder:
             self.dropped += 1
             return
         key, message = judged
-        now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
+        now = format_time(clock.now())
         due = self._due.setdefault(event.regarding.get("namespace", ""), {})
         before = due.get(key)
         first, times = (before.at[0], before.times) if before is not None else (now, 0)

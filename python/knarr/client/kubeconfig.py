@@ -15,15 +15,14 @@ import os
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 from urllib.parse import urlsplit
 
 from knarr.client.impersonation import Headers, impersonating
 from knarr.client.kubeconfig_file import SECTIONS, read
 from knarr.client.kubeconfig_file import ConfigError as ConfigError
+from knarr.kits.objects import Object
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-Object = dict[str, Any]
 
 
 class NoContextError(ConfigError):

@@ -14,7 +14,8 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
-from knarr.logs.query import SEARCH_PATH, LogQuery, parse_time
+from knarr.kits.text.timestamps import parse_nanoseconds, parse_time
+from knarr.logs.query import SEARCH_PATH, LogQuery
 from knarr.values import duration_seconds
 
 Moment = str | float | timedelta | datetime
@@ -53,7 +54,7 @@ class LogLine:
 
     @property
     def time(self) -> datetime:
-        return datetime.fromisoformat(self.timestamp)
+        return parse_time(self.timestamp)
 
     @staticmethod
     def decode(encoded: bytes) -> LogLine:
@@ -115,7 +116,7 @@ def _nanoseconds(moment: Moment) -> int:
         return (moment - _EPOCH) // timedelta(microseconds=1) * 1000
     if isinstance(moment, str):
         if ":" in moment:
-            return parse_time(moment)
+            return parse_nanoseconds(moment)
         moment = duration_seconds(moment)
     ago = moment.total_seconds() if isinstance(moment, timedelta) else moment
     if ago < 0:

@@ -12,7 +12,8 @@ from functools import lru_cache
 from typing import Any, Literal, NamedTuple, Protocol
 from urllib.parse import quote
 
-Object = dict[str, Any]
+from knarr.kits.objects import Object as Object
+
 """An API object or list, as in JSON."""
 
 PatchBody = dict[str, Any] | list[Any]

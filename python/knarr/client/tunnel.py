@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig import ConfigError, Connection
+from knarr.kits.text.timestamps import parse_time
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
 _KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
@@ -165,5 +166,5 @@ def _ask(plugin: dict[str, Any]) -> _Login:
     return _Login(
         status.get("token") or "",
         "\n".join(pair) if all(pair) else "",
-        datetime.fromisoformat(expires) if expires else None,
+        parse_time(expires) if expires else None,
     )

@@ -7,18 +7,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from typing import Any, Final
 
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import PODS
 from knarr.client.watch import changes
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.values import selector_text
 
-PODS: Final = Resource("", "v1", "pods", "Pod")
-NODES: Final = Resource("", "v1", "nodes", "Node", namespaced=False)
-NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 #: The annotation that names a pod's most interesting container.
 DEFAULT_CONTAINER: Final = "kubectl.kubernetes.io/default-container"
 _OWNERS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "Service")
@@ -133,7 +131,7 @@ def by_activity(pod: Object) -> tuple[Any, ...]:
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 2)
     deleted = pod["metadata"].get("deletionTimestamp")
     ready = _ready_since(pod)
-    leaving = -_seconds(deleted) if deleted else 0
+    leaving = -seconds_or_zero(deleted) if deleted else 0
     return _unassigned(pod), rank, ready is None, bool(deleted), leaving, ready or 0, *_restarts(pod), _created(pod)
 
 
@@ -147,13 +145,17 @@ def _phase(pod: Object) -> str:
 
 
 def _created(pod: Object) -> float:
-    return _seconds(pod["metadata"]["creationTimestamp"])
+    return seconds_or_zero(pod["metadata"]["creationTimestamp"])
 
 
 def _ready_since(pod: Object) -> float | None:
     for condition in (pod.get("status") or {}).get("conditions") or []:
         if condition["type"] == "Ready" and condition["status"] == "True":
-            return _seconds(condition["lastTransitionTime"]) if condition.get("lastTransitionTime") else float("inf")
+            return (
+                seconds_or_zero(condition["lastTransitionTime"])
+                if condition.get("lastTransitionTime")
+                else float("inf")
+            )
     return None
 
 
@@ -166,7 +168,3 @@ def _restarts(pod: Object) -> tuple[int, int]:
     main = [each["restartCount"] for each in status.get("containerStatuses") or []]
     beside = [each["restartCount"] for each in status.get("initContainerStatuses") or [] if each["name"] in sidecars]
     return max(main, default=0), max(beside, default=0)
-
-
-def _seconds(timestamp: str) -> float:
-    return datetime.fromisoformat(timestamp).timestamp()

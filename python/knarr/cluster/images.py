@@ -18,16 +18,16 @@ from typing import Any, NamedTuple
 
 from knarr.agent import AgentError, node_config
 from knarr.agent.images.store import store_of
-from knarr.agent.images.sync import CONFIG_MAPS, LIST, NAMESPACE, Entry, entries
+from knarr.agent.images.sync import LIST, NAMESPACE, Entry, entries
 from knarr.agent.images.sync_status import Transfer, transfers_of
-from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, Resource, load_kubeconfig
+from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, load_kubeconfig
+from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
 from knarr.kits.text.image_references import is_reference
 
-NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 LOOK_SECONDS = 0.2
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import IPv4Network
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import urlencode
 
 from knarr.client.errors import ApiError
@@ -12,10 +12,10 @@ from knarr.cluster.api.admin_client import SECONDS_MAX, call, failing_as
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.validation import NODES_BITS_MAX
+from knarr.kits.objects import Object
 from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
 from knarr.network.values import ignore, parse_address, parse_each, parse_network
 
-Object = dict[str, Any]
 SYSTEM = f"/api/v1/namespaces/{NAMESPACE}"
 SERVICE_CIDRS = "/apis/networking.k8s.io/v1/servicecidrs"
 ON_A_MASTER, ANOTHER = "run it on a master", "use another range"

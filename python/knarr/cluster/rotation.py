@@ -6,13 +6,11 @@ killed at any moment, and continued on any master.
 
 from __future__ import annotations
 
-import datetime
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Any
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
@@ -41,6 +39,8 @@ from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time, parse_time
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
 FOLLOWED = "followed"  # in the Secret: SERIAL:TIME, since when all have followed the stage `renewed`
@@ -55,7 +55,6 @@ OUTCOMES = {
     RETIRED: "the old keys are no longer accepted",
 }
 BEHIND = "start the host, remove it with `knarr host remove NAME`, or leave out a node or an object with --skip NAME"
-Object = dict[str, Any]
 Say = Callable[[str], None]
 
 
@@ -298,7 +297,7 @@ class Driver:
         with failing_as("cannot list the tokens"):
             found = list(_listed(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
         for secret in found:
-            created = datetime.datetime.fromisoformat(secret["metadata"]["creationTimestamp"]).timestamp()
+            created = parse_time(secret["metadata"]["creationTimestamp"]).timestamp()
             if created <= state.started and (token := tokens.read(secret)) is not None:
                 with failing_as(f"cannot delete the token {token.id}"), suppress(NotFound):
                     call(self.config, "DELETE", f"{SECRETS}/{secret['metadata']['name']}")
@@ -312,5 +311,5 @@ def status(config: Config) -> Object:
         if state is None:
             return {"stage": None, "keys": [], "started": None, "behind": []}
         laggards = [{"kind": each.kind, "name": each.name, "reason": each.reason} for each in behind(config, state)]
-    started = f"{datetime.datetime.fromtimestamp(state.started, datetime.UTC):%Y-%m-%dT%H:%M:%SZ}"
+    started = format_time(state.started)
     return {"stage": state.stage, "keys": state.keys, "started": started, "behind": laggards}

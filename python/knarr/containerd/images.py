@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Any
 
 from google.protobuf import field_mask_pb2
 
+from knarr.kits.text.timestamps import format_time
+
 from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
 from .archive import INDEXES, Archive, Descriptor, Packed, digest_of, full_name, processors, read
@@ -51,7 +53,7 @@ class Image:
 
 def after(seconds: int) -> str:
     """A time from now, as containerd's labels have it."""
-    return (datetime.now(UTC) + timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return format_time(datetime.now(UTC) + timedelta(seconds=seconds))
 
 
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object
 from knarr.codec import json_dumps
-from knarr.controllers.runtime.objects import parse_time
+from knarr.kits.text.timestamps import time_or_none
 
 PLAN_BYTES_MAX: Final = 8 << 20
 """The JSON of the objects that one plan creates. All of them are built first, even if a quota then refuses them."""
@@ -37,7 +37,7 @@ def available_in(ready: str | None, since: str | None, min_ready: int, now: date
         return None
     if not min_ready:
         return 0.0
-    begin = parse_time(since)
+    begin = time_or_none(since)
     if begin is None:
         return None
     return max(0.0, (begin + timedelta(seconds=min_ready) - now).total_seconds())

@@ -16,21 +16,14 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import PODS
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import available_in, burst, pod_of
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    PODS,
-    adopt,
-    condition,
-    controller_reference,
-    format_time,
-    parse_time,
-    release,
-    split,
-)
+from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile
 _COUNTS: Final = ("replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration")
@@ -274,7 +267,7 @@ def rank(pods: list[Pod], related: Counter[str], now: datetime | None = None, mi
 def _age(time: str | None, now: datetime | None) -> float:
     """Grows with the age; unknown is the youngest. Ages with the same power of two of nanoseconds are equal, so that
     scaling down does not always take the pods that were replaced last, which often share a zone."""
-    parsed = parse_time(time)
+    parsed = time_or_none(time)
     if parsed is None:
         return -math.inf
     if now is None:

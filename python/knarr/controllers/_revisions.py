@@ -14,10 +14,11 @@ from itertools import count
 from typing import Annotated, Any, Final, NamedTuple, Protocol
 
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import CONTROLLER_REVISIONS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import adoptable, controlled
 from knarr.controllers.runtime.declare import Identity, Views, Watch, paths_of
-from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, adopt, controller_reference, safe_name
+from knarr.controllers.runtime.objects import adopt, controller_reference, safe_name
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsController, SelectedBy
 

@@ -17,16 +17,22 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import (
+    CSI_DRIVERS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    PODS,
+    VOLUME_ATTACHMENTS,
+)
 from knarr.controllers._storage.rows import Volume
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, VOLUMES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
 
-ATTACHMENTS: Final = Resource("storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", namespaced=False)
-DRIVERS: Final = Resource("storage.k8s.io", "v1", "csidrivers", "CSIDriver", namespaced=False)
 VOLUME_KEY: Final = "knarr.dev/volume"
 """On a VolumeAttachment. The annotation has the volume's unique name, and the label a digest of that."""
 UNMOUNT_SECONDS_MAX: Final = 360.0
@@ -173,7 +179,7 @@ def _attach(views: Views, plan: Plan, key: str, demands: list[Demand]) -> None:
             _requeue(plan, _RETRY_SECONDS)
         else:
             taken.add(demand.unique_name)
-            plan.writes.append(Write("create", ATTACHMENTS, body=_new_attachment(demand), exists_ok=True))
+            plan.writes.append(Write("create", VOLUME_ATTACHMENTS, body=_new_attachment(demand), exists_ok=True))
     _remember(views, f"blocked {key}", blocked)
 
 
@@ -186,7 +192,7 @@ def _is_attached_elsewhere(views: Views, demand: Demand) -> bool:
     )
     if any(attachment.node != demand.node for attachment in known):
         return True
-    (found,) = views.ask(Question(f"{ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_label(demand)}"))
+    (found,) = views.ask(Question(f"{VOLUME_ATTACHMENTS.path('')}?labelSelector={VOLUME_KEY}%3D{_label(demand)}"))
     if isinstance(found, ApiError):
         raise found
     return any(attachment["spec"]["nodeName"] != demand.node for attachment in found["items"])
@@ -202,8 +208,8 @@ def _label(demand: Demand) -> str:
 
 def _new_attachment(demand: Demand) -> Object:
     return {
-        "apiVersion": ATTACHMENTS.api_version,
-        "kind": ATTACHMENTS.kind,
+        "apiVersion": VOLUME_ATTACHMENTS.api_version,
+        "kind": VOLUME_ATTACHMENTS.kind,
         "metadata": {
             "name": _name(demand.volume, demand.node),
             "labels": {VOLUME_KEY: _label(demand)},
@@ -253,7 +259,9 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand]
         entries += [{"name": each, "devicePath": ""} for each in sorted(attached - listed)]
         status = {"status": {"volumesAttached": entries or None}}
         plan.writes.append(Write("patch", NODES, "", name, status, "status", uid=node.uid, revision=node.revision))
-    plan.writes += [Write("delete", ATTACHMENTS, "", a.name, uid=a.uid, group=1, missing_ok=True) for a in detach]
+    plan.writes += [
+        Write("delete", VOLUME_ATTACHMENTS, "", a.name, uid=a.uid, group=1, missing_ok=True) for a in detach
+    ]
 
 
 def _progress(demand: Demand, attachment: Attachment, listed: bool) -> list[Event]:
@@ -297,18 +305,18 @@ CONTROLLER = Controller(
         Watch(
             PODS, Pod, (NamedByField("spec.nodeName", fields=("spec.nodeName", "status.phase")),), ("spec.nodeName",)
         ),
-        Watch(CLAIMS, Claim, (Itself(fields=("status.phase",)),)),
-        Watch(VOLUMES, Volume),
-        Watch(DRIVERS, Driver, (Every(Node),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(fields=("status.phase",)),)),
+        Watch(PERSISTENT_VOLUMES, Volume),
+        Watch(CSI_DRIVERS, Driver, (Every(Node),)),
         Watch(
-            ATTACHMENTS,
+            VOLUME_ATTACHMENTS,
             Attachment,
             (NamedByField("spec.nodeName"),),
             ("spec.nodeName", "spec.source.persistentVolumeName", f"metadata.annotations['{VOLUME_KEY}']"),
         ),
     ),
     writes=(
-        Writes(ATTACHMENTS, ("create", "delete", "list")),
+        Writes(VOLUME_ATTACHMENTS, ("create", "delete", "list")),
         Writes(NODES, ("patch",), "status", ("status.volumesAttached",)),
     ),
     reconcile=reconcile,

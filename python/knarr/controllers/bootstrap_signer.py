@@ -13,11 +13,12 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
+from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.codec import json_dumps, yaml_dump
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CONFIG_MAPS, SECRETS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
+from knarr.kits.text.timestamps import parse_time
 
 _NAMESPACE: Final = "kube-public"
 _NAME: Final = "cluster-info"
@@ -89,7 +90,7 @@ def _token(row: Secret, now: datetime) -> Token | None:
         id, secret, signs, expiration = (
             base64.b64decode(value or "").decode() for value in (row.id, row.secret, row.signs, row.expiration)
         )
-        seconds_left = (datetime.fromisoformat(expiration) - now).total_seconds() if expiration else None
+        seconds_left = (parse_time(expiration) - now).total_seconds() if expiration else None
     except (ValueError, TypeError):  # TypeError: a time without a zone
         return None
     is_named = (row.namespace, row.name) == ("kube-system", f"bootstrap-token-{id}") and len(id) == 6 and id.isalnum()

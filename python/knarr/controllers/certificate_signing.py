@@ -16,11 +16,13 @@ from datetime import datetime, timedelta
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers._certificates import CLIENT, KUBELET_CLIENT, KUBELET_SERVING
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import SIGNING_REQUESTS, condition, format_time, parse_time, split
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
@@ -45,7 +47,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[Request].get("", split(key)[1])
     if found is None:
         return plan
-    where = (SIGNING_REQUESTS, "", found.name)
+    where = (CERTIFICATE_SIGNING_REQUESTS, "", found.name)
     plan.requeue_after = left = _seconds_left(found, now)
     if left is not None and left <= 0:
         return Plan([Write("delete", *where, uid=found.uid, revision=found.revision, missing_ok=True)])
@@ -86,11 +88,11 @@ def _times(now: datetime) -> Object:
 
 def _seconds_left(found: Request, now: datetime) -> float | None:
     """Until the request is deleted. None: it stays, for example because it is approved and waits for its signer."""
-    periods = [] if found.conditions else [(parse_time(found.created), _PENDING_MAX)]
+    periods = [] if found.conditions else [(time_or_none(found.created), _PENDING_MAX)]
     for each in found.conditions or ():
         issued = found.certificate if each.get("type") == "Approved" else None
         if issued or each.get("type") in ("Denied", "Failed"):
-            periods.append((parse_time(each.get("lastUpdateTime")), _DECIDED_MAX))
+            periods.append((time_or_none(each.get("lastUpdateTime")), _DECIDED_MAX))
         if issued:
             from knarr.controllers._certificates import signers
 
@@ -101,11 +103,11 @@ def _seconds_left(found: Request, now: datetime) -> float | None:
 CONTROLLER = Controller(
     name="certificatesigningrequest-signing",
     account="certificate-controller",
-    watches=(Watch(SIGNING_REQUESTS, Request, (Itself(),)),),
+    watches=(Watch(CERTIFICATE_SIGNING_REQUESTS, Request, (Itself(),)),),
     writes=(
-        Writes(SIGNING_REQUESTS, ("delete",)),
-        Writes(SIGNING_REQUESTS, ("patch",), "status", ("status.certificate",)),
-        Writes(SIGNING_REQUESTS, ("patch",), "approval"),
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("delete",)),
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("patch",), "status", ("status.certificate",)),
+        Writes(CERTIFICATE_SIGNING_REQUESTS, ("patch",), "approval"),
     ),
     reconcile=reconcile,
     extra_rules=(

@@ -15,16 +15,16 @@ from typing import Annotated, Any, Final, Literal, NamedTuple
 from zoneinfo import ZoneInfoNotFoundError
 
 from knarr.client.errors import ApiError, NotFound
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers._cronjob.schedule import Clock, Schedule, due
-from knarr.controllers._job.pods import JOBS
 from knarr.controllers._ownership import beside
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import controller_reference, format_time, parse_time, split
+from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import ItsController, Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
 
-CRON_JOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 _JOB_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*")
 _LATE: Final = 0.1  # seconds that are added to a time before it is checked, because clocks differ
@@ -174,19 +174,19 @@ def _take_in(work: _Work) -> None:
                 work.say("UnexpectedJob", words, "Warning")
         if scheduled is not None and scheduled.timestamp() <= work.now:
             _advance(work, "lastScheduleTime", scheduled)
-        if job.outcome == "Complete" and (completed := parse_time(job.completed)) is not None:
+        if job.outcome == "Complete" and (completed := time_or_none(job.completed)) is not None:
             _advance(work, "lastSuccessfulTime", completed)
 
 
 def _scheduled(cronjob: CronJob, job: Child) -> datetime | None:
     """The time for which this controller created the Job. None for any other Job, such as a copy of one."""
-    time = parse_time(job.scheduled)
+    time = time_or_none(job.scheduled)
     return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
 
 
 def _time(work: _Work, name: str) -> datetime | None:
     """A time of the new status."""
-    return parse_time(work.told.get(name) or work.status.get(name))
+    return time_or_none(work.told.get(name) or work.status.get(name))
 
 
 def _advance(work: _Work, name: str, time: datetime) -> None:
@@ -256,7 +256,7 @@ def _start(work: _Work, schedule: Schedule, changed: int) -> None:
     """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
     changed. Its times before that were never due, so they are not missed."""
     spec, now = work.spec, int(work.now)
-    since = _time(work, "lastScheduleTime") or parse_time(work.cronjob.created)
+    since = _time(work, "lastScheduleTime") or time_or_none(work.cronjob.created)
     begin = int(since.timestamp()) if since else now
     try:
         found = due(schedule, begin, now)

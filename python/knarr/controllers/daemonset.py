@@ -16,6 +16,7 @@ from datetime import datetime
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
 from knarr.controllers import _revisions
 from knarr.controllers._daemonset.nodes import REVISION, Choice, DaemonSet, Node, Pod, make
 from knarr.controllers._daemonset.rollout import Step, is_new, replace, surges
@@ -23,16 +24,7 @@ from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import burst
 from knarr.controllers._revisions import Newest, Revision
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    CONTROLLER_REVISIONS,
-    DAEMON_SETS,
-    NODES,
-    PODS,
-    adopt,
-    controller_reference,
-    release,
-    split,
-)
+from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself, SelectedBy
 

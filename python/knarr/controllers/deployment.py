@@ -17,6 +17,7 @@ from datetime import datetime
 from typing import Any, Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers._annotations import NUMBER_MAX, number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
@@ -24,9 +25,6 @@ from knarr.controllers._deployment.template import HASH, template_key
 from knarr.controllers._ownership import adoptable, beside, controlled
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
-    DEPLOYMENTS,
-    PODS,
-    REPLICA_SETS,
     adopt,
     condition,
     condition_set,

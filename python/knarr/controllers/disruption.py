@@ -16,11 +16,13 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS
 from knarr.controllers._disruption import scales
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import BUDGETS, PODS, condition, format_time, parse_time, split
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 _ALLOWED: Final = "DisruptionAllowed"
 _DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
@@ -99,7 +101,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     same = all((before.get(field) or type(value)()) == value for field, value in status.items())
     if same and conditions == before.get("conditions"):
         return plan
-    regarding = reference(BUDGETS, found.namespace, found.name, found.uid)
+    regarding = reference(POD_DISRUPTION_BUDGETS, found.namespace, found.name, found.uid)
     for reason, message, warning in events:
         plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
     if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
@@ -108,7 +110,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan.writes.append(
         Write(
             "patch",
-            BUDGETS,
+            POD_DISRUPTION_BUDGETS,
             found.namespace,
             found.name,
             {"status": status | {"conditions": conditions}},
@@ -144,7 +146,7 @@ def _recalled(dropped: dict[str, str], status: Object, pods: list[Pod], now: dat
 
 
 def _recent(time: str, now: datetime) -> bool:
-    since = parse_time(time)
+    since = time_or_none(time)
     return since is not None and (now - since).total_seconds() < _DELETION_MAX
 
 
@@ -153,7 +155,7 @@ def _promised(plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod],
     expires."""
     promised: dict[str, str] = {}
     for pod in pods:
-        since, created = parse_time(given.get(pod.name)), parse_time(pod.created)
+        since, created = time_or_none(given.get(pod.name)), time_or_none(pod.created)
         if since is None or pod.deleted is not None:
             continue
         if created is not None and created > since:
@@ -255,11 +257,11 @@ CONTROLLER = Controller(
     account="disruption-controller",
     source="controllermanager",
     watches=(
-        Watch(BUDGETS, Budget, (Itself(),)),
+        Watch(POD_DISRUPTION_BUDGETS, Budget, (Itself(),)),
         Watch(PODS, Pod, (SelectedBy(Budget, "spec.selector"),), labels=True),
         *scales.WATCHES,
     ),
-    writes=(Writes(BUDGETS, ("patch",), "status", ("status",)),),
+    writes=(Writes(POD_DISRUPTION_BUDGETS, ("patch",), "status", ("status",)),),
     reconcile=reconcile,
     extra_rules=({"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["get"]},),
 )

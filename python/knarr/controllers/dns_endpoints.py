@@ -10,8 +10,9 @@ from datetime import datetime
 from ipaddress import ip_network
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, SERVICES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 

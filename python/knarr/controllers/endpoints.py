@@ -10,9 +10,10 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINTS, PODS, SERVICES
 from knarr.controllers._endpoints import POD_FIELDS, Pod, PortTexts, Service, belongs, changed_at, named, target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import ENDPOINTS, PODS, SERVICES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 

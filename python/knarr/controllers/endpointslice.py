@@ -16,6 +16,7 @@ from datetime import UTC, datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers._endpoints import (
     POD_FIELDS,
     Pod,
@@ -29,14 +30,7 @@ from knarr.controllers._endpoints import (
 )
 from knarr.controllers._topology import Node, NoHints, assign, zone_shares
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    ENDPOINT_SLICES,
-    NODES,
-    PODS,
-    SERVICES,
-    controller_reference,
-    split,
-)
+from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
 

@@ -14,9 +14,10 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, SERVICES
 from knarr.controllers._endpoints import CHANGED, Service, ports_key
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import ENDPOINT_SLICES, ENDPOINTS, SERVICES, controller_reference, split
+from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, NamedByLabel
 from knarr.network.values import parse_address

@@ -7,9 +7,10 @@ from datetime import datetime
 from typing import Annotated, Any, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.controllers._storage.rows import controller_uid
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, PODS, controller_reference, split
+from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 
@@ -56,7 +57,7 @@ def _provide(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
         meta = template.get("metadata") or {}
         body = {
             "apiVersion": "v1",
-            "kind": CLAIMS.kind,
+            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
             "metadata": {
                 "name": name,
                 "ownerReferences": [controller_reference(PODS, pod.name, pod.uid)],
@@ -66,7 +67,9 @@ def _provide(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
             "spec": template["spec"],
         }
         failed = _failure(pod, volume, f"create PVC {name}: {{error}}")
-        plan.writes.append(Write("create", CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed))
+        plan.writes.append(
+            Write("create", PERSISTENT_VOLUME_CLAIMS, pod.namespace, body=body, exists_ok=True, on_failure=failed)
+        )
     elif controller_uid(claim.owners) != pod.uid:
         why = f"PVC {pod.namespace}/{name} was not created for pod {pod.namespace}/{pod.name} (pod is not owner)"
         plan.events.append(_failure(pod, volume, why))
@@ -83,9 +86,9 @@ CONTROLLER = Controller(
     source="ephemeral_volume",
     watches=(
         Watch(PODS, Pod, (Itself(fields=(), containing=("spec.volumes", '"ephemeral"')),)),
-        Watch(CLAIMS, Claim, (Itself(),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),)),
     ),
-    writes=(Writes(CLAIMS, ("create",)),),
+    writes=(Writes(PERSISTENT_VOLUME_CLAIMS, ("create",)),),
     reconcile=reconcile,
     extra_rules=({"apiGroups": [""], "resources": ["pods/finalizers"], "verbs": ["update"]},),
 )

@@ -9,15 +9,14 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import condition, format_time, split
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.kits.text.timestamps import format_time
 
 _GROUP: Final = "flowcontrol.apiserver.k8s.io"
-SCHEMAS: Final = Resource(_GROUP, "v1", "flowschemas", "FlowSchema", namespaced=False)
-LEVELS: Final = Resource(_GROUP, "v1", "prioritylevelconfigurations", "PriorityLevelConfiguration", namespaced=False)
 
 
 class FlowSchema(NamedTuple):
@@ -58,7 +57,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     others = [each for each in schema.conditions or [] if each.get("type") != "Dangling"]
     body = {"status": {"conditions": [*others, {**said, "lastTransitionTime": since or format_time(now)}]}}
     write = Write(
-        "patch", SCHEMAS, "", schema.name, body, "status", uid=schema.uid, revision=schema.revision, missing_ok=True
+        "patch",
+        FLOW_SCHEMAS,
+        "",
+        schema.name,
+        body,
+        "status",
+        uid=schema.uid,
+        revision=schema.revision,
+        missing_ok=True,
     )
     plan.writes.append(write)
     return plan
@@ -67,7 +74,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 CONTROLLER = Controller(
     name="flow-schema",
     account="flow-schema-controller",
-    watches=(Watch(SCHEMAS, FlowSchema, (Itself(),)), Watch(LEVELS, Level, (Every(FlowSchema),))),
-    writes=(Writes(SCHEMAS, ("patch",), "status", ("status",)),),
+    watches=(
+        Watch(FLOW_SCHEMAS, FlowSchema, (Itself(),)),
+        Watch(PRIORITY_LEVEL_CONFIGURATIONS, Level, (Every(FlowSchema),)),
+    ),
+    writes=(Writes(FLOW_SCHEMAS, ("patch",), "status", ("status",)),),
     reconcile=reconcile,
 )

@@ -16,30 +16,29 @@ from urllib.parse import quote
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import (
+    DEPLOYMENTS,
+    HORIZONTAL_POD_AUTOSCALERS,
+    POD_S,
+    PODS,
+    REPLICA_SETS,
+    REPLICATION_CONTROLLERS,
+    STATEFUL_SETS,
+)
 from knarr.codec import Quantity
 from knarr.controllers._autoscaler.custom import Workload, measure
 from knarr.controllers._autoscaler.pace import Change, Past, Recommendation, step
 from knarr.controllers._autoscaler.replicas import Decision, Tolerance, Unmeasured, Usage, Wanted, decide, usages
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    AUTOSCALERS,
-    DEPLOYMENTS,
-    PODS,
-    REPLICA_SETS,
-    REPLICATION_CONTROLLERS,
-    STATEFUL_SETS,
-    condition,
-    format_time,
-    split,
-)
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time
 
 _PERIOD: Final = 15.0  # seconds between two checks
 METRICS_MAX: Final = 100  # each is computed over all pods, and may need a request
 _TOLERANCE: Final = 0.1
-_METRICS: Final = Resource("metrics.k8s.io", "v1beta1", "pods", "PodMetrics")
 _KNOWN: Final = {
     (each.group, each.kind): each for each in (DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, REPLICATION_CONTROLLERS)
 }
@@ -88,7 +87,7 @@ class Look:
         self.events.append(Event(self.regarding(), reason, message, "Warning"))
 
     def regarding(self) -> Object:
-        return reference(AUTOSCALERS, self.hpa.namespace, self.hpa.name, self.hpa.uid)
+        return reference(HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, self.hpa.uid)
 
     def plan(self, current: int | None, desired: int | None, metrics: list[Object] | None, *, scaled: bool) -> Plan:
         """The status, if it has changed; None if not."""
@@ -104,7 +103,7 @@ class Look:
         after["conditions"] = self.conditions
         plan = Plan(events=self.events)
         if _plain(after) != _plain(before):
-            where = (AUTOSCALERS, self.hpa.namespace, self.hpa.name, {"status": after})
+            where = (HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, {"status": after})
             plan.writes.append(Write("patch", *where, "status", "merge", uid=self.hpa.uid, group=1, missing_ok=True))
         return plan
 
@@ -249,7 +248,7 @@ def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
         look.set("ScalingActive", "False", "TooManyMetrics", message)
         return Found(None, "", [], message)
     chosen = f"?labelSelector={quote(selector, safe='')}"
-    needed = (PODS, _METRICS) if any(each["type"] in _OF_RESOURCES for each in hpa.spec["metrics"]) else (PODS,)
+    needed = (PODS, POD_S) if any(each["type"] in _OF_RESOURCES for each in hpa.spec["metrics"]) else (PODS,)
     listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in needed))
     pods = [] if isinstance(listed, ApiError) else listed["items"]
     current = scale["spec"].get("replicas", 0)
@@ -380,8 +379,8 @@ def _from_adapter(views: Views, look: Look, metric: Object, workload: Workload) 
 CONTROLLER = Controller(
     name="horizontal-pod-autoscaling",
     account="horizontal-pod-autoscaler",
-    watches=(Watch(AUTOSCALERS, Autoscaler, (Itself(fields=("spec",)),)),),
-    writes=(Writes(AUTOSCALERS, ("patch",), "status", ("status",)),),
+    watches=(Watch(HORIZONTAL_POD_AUTOSCALERS, Autoscaler, (Itself(fields=("spec",)),)),),
+    writes=(Writes(HORIZONTAL_POD_AUTOSCALERS, ("patch",), "status", ("status",)),),
     reconcile=reconcile,
     extra_rules=(
         {"apiGroups": ["*"], "resources": ["*/scale"], "verbs": ["get", "patch"]},

@@ -10,8 +10,9 @@ from datetime import datetime
 from ipaddress import ip_address
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.resources import IP_ADDRESSES, SERVICES
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import IP_ADDRESSES, SERVICES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 

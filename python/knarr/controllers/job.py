@@ -13,16 +13,18 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.count import Change, Count, Ending, Numbers, release, writes
-from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Maker, Outcome, Pod, value
+from knarr.controllers._job.pods import TRACKING, Detail, Job, Maker, Outcome, Pod, value
 from knarr.controllers._job.restarts import Restarts
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import burst
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import PODS, controller_reference, parse_time, split
+from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst
 # A reconcile of a large Job looks at all its pods, so it may create one new pod for this many.
@@ -147,7 +149,7 @@ def _ending(count: Count, plan: Plan, restarted: bool) -> Ending | None:
     deadline = spec.get("activeDeadlineSeconds")
     if deadline is not None and not spec.get("suspend"):
         # A resumed Job starts its deadline again.
-        started = None if count.job.is_true("Suspended") else parse_time(count.status.get("startTime"))
+        started = None if count.job.is_true("Suspended") else time_or_none(count.status.get("startTime"))
         left = deadline - (count.now - (started or count.now)).total_seconds()
         if left <= 0:
             return Ending(False, "DeadlineExceeded", "Job was active longer than specified deadline")

@@ -10,11 +10,12 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
+from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job.count import release
 from knarr.controllers._job.pods import CONTROLLER as CONTROLLER_NAME
-from knarr.controllers._job.pods import JOBS, TRACKING
+from knarr.controllers._job.pods import TRACKING
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import PODS, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 

@@ -19,6 +19,7 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
 from knarr.controllers._storage.protection import protect, unprotect
 from knarr.controllers._storage.rows import (
     OLD_PROVISIONER,
@@ -35,7 +36,7 @@ from knarr.controllers._storage.rows import (
     withdraw_node,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.kits.text.quantity import amount
@@ -108,9 +109,9 @@ def _keep_finalizer(plan: Plan, volume: Volume) -> None:
     will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_host(volume))
     if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
         if FINALIZER in (volume.finalizers or ()):
-            plan.writes.append(unprotect(VOLUMES, volume, FINALIZER))
+            plan.writes.append(unprotect(PERSISTENT_VOLUMES, volume, FINALIZER))
     elif volume.phase == "Bound":
-        plan.writes += protect(VOLUMES, volume, FINALIZER)
+        plan.writes += protect(PERSISTENT_VOLUMES, volume, FINALIZER)
 
 
 def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
@@ -139,7 +140,7 @@ def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
 def _mark_created(plan: Plan, volume: Volume) -> None:
     if volume.says(PROVISIONED_BY) == NAME and not volume.says(CREATED):
         body = {"metadata": {"annotations": {CREATED: "true"}}}
-        plan.writes.append(Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
+        plan.writes.append(Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
 
 
 def _needs_volume(views: Views, claim: Claim) -> bool:
@@ -153,7 +154,7 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
     if found is None or found.provisioner != NAME or (found.waits and not chosen):
         return
     node = views[Node].get("", chosen)
-    regarding = reference(CLAIMS, claim.namespace, claim.name, claim.uid)
+    regarding = reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid)
     wrong = ""
     if not chosen:
         wrong = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
@@ -183,7 +184,7 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
     here = {"key": _HOST, "operator": "In", "values": [_host_name(node)]}
     body: Object = {
         "apiVersion": "v1",
-        "kind": VOLUMES.kind,
+        "kind": PERSISTENT_VOLUMES.kind,
         "metadata": {"name": name, "annotations": {PROVISIONED_BY: NAME}},
         "spec": {
             "accessModes": claim.get("accessModes"),
@@ -201,7 +202,7 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
     if found.mount_options:
         body["spec"]["mountOptions"] = found.mount_options
     done = Event(regarding, "ProvisioningSucceeded", f"Successfully provisioned volume {name}")
-    plan.writes.append(Write("create", VOLUMES, body=body, exists_ok=True, on_success=done))
+    plan.writes.append(Write("create", PERSISTENT_VOLUMES, body=body, exists_ok=True, on_success=done))
 
 
 def _grow(plan: Plan, claim: Claim, volume: Volume) -> None:
@@ -222,7 +223,7 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
     has_finalizer = FINALIZER in (volume.finalizers or ())
     if volume.deleted is not None and not has_finalizer:
         return  # its folder is removed already, or it was deleted in a way that keeps the folder
-    regarding = reference(VOLUMES, "", volume.name, volume.uid)
+    regarding = reference(PERSISTENT_VOLUMES, "", volume.name, volume.uid)
     if not _host(volume):
         text = f"the volume's path or node affinity is not one that {NAME} creates"
         plan.events.append(Event(regarding, "VolumeFailedDelete", text, "Warning"))
@@ -249,11 +250,11 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
         ]
         plan.failed = lambda _: [unmark]
     if volume.deleted is None:
-        delete = Write("delete", VOLUMES, "", volume.name, uid=volume.uid, revision=volume.revision)
+        delete = Write("delete", PERSISTENT_VOLUMES, "", volume.name, uid=volume.uid, revision=volume.revision)
         plan.writes.append(replace(delete, group=4, missing_ok=True))
     if has_finalizer:
         body = {"metadata": {"$deleteFromPrimitiveList/finalizers": [FINALIZER]}}
-        finish = Write("patch", VOLUMES, "", volume.name, body, patch_type="strategic", uid=volume.uid)
+        finish = Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, patch_type="strategic", uid=volume.uid)
         plan.writes.append(replace(finish, group=5, missing_ok=True))
 
 
@@ -297,8 +298,10 @@ CONTROLLER = Controller(
     name="local-path",
     account="local-path-provisioner",
     watches=(
-        Watch(CLAIMS, Claim, (Itself(),)),
-        Watch(VOLUMES, Volume, (Itself(), NamedByField(_CLAIM_UID, fields=("spec",))), indexes=(_CLAIM_UID,)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),)),
+        Watch(
+            PERSISTENT_VOLUMES, Volume, (Itself(), NamedByField(_CLAIM_UID, fields=("spec",))), indexes=(_CLAIM_UID,)
+        ),
         Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=_PENDING),)),
         Watch(
             NODES,
@@ -312,10 +315,10 @@ CONTROLLER = Controller(
         Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),
     writes=(
-        Writes(VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),
+        Writes(PERSISTENT_VOLUMES, ("create", "delete", "patch"), fields=("spec.capacity",)),
         Writes(NODES, ("create",), "proxy"),
         Writes(NODES, ("patch",)),
-        Writes(CLAIMS, ("get", "patch")),
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("get", "patch")),
     ),
     reconcile=reconcile,
 )

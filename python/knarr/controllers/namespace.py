@@ -13,10 +13,12 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
 from knarr.controllers.runtime.declare import ApiService, Controller, Meta, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import API_SERVICES, DEFINITIONS, NAMESPACES, condition, format_time, split
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time, parse_time
 
 _LOOK: Final = 0.3  # seconds between checks while the contents are being deleted
 _LOOK_SLOW: Final = 5.0  # the same once only finalizers or grace periods of pods are left
@@ -133,7 +135,7 @@ def _established(row: Definition) -> bool:
 
 def _age(found: Namespace, now: datetime) -> float:
     """Check often at first: most namespaces are empty within seconds."""
-    since = datetime.fromisoformat(found.deleted) if found.deleted else now
+    since = parse_time(found.deleted) if found.deleted else now
     return max(_LOOK, (now - since).total_seconds() / 4)
 
 
@@ -214,7 +216,7 @@ CONTROLLER = Controller(
     account="namespace-controller",
     watches=(
         Watch(NAMESPACES, Namespace, (Itself(),)),
-        Watch(DEFINITIONS, Definition),
+        Watch(CUSTOM_RESOURCE_DEFINITIONS, Definition),
         Watch(API_SERVICES, ApiService),
     ),
     writes=(

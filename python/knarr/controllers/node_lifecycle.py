@@ -21,11 +21,13 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._node.zones import Zones, rates
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import LEASES, NODES, PODS, condition, format_time, parse_time, split
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 _PERIOD: Final = 5.0  # seconds between looks at a node in trouble (kube-controller-manager's node-monitor-period)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
@@ -199,7 +201,7 @@ def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now:
     renewed = lease.renewed if lease else before.signs[0] if before else None  # losing the Lease is no sign of life
     signs = (renewed, ready.get("lastHeartbeatTime"))
     if before is None:
-        at = now if ready or lease else parse_time(node.created) or now
+        at = now if ready or lease else time_or_none(node.created) or now
     else:
         at = before.at if before.signs == signs else _came(before, renewed, now)
     seen[key] = Heard(node.uid, signs, at, now)
@@ -210,7 +212,7 @@ def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now:
 def _came(before: Heard, renewed: str | None, now: datetime) -> datetime:
     """The time of a node's latest heartbeat: after the last check, by the difference between the heartbeats on the
     node's own clock."""
-    times = parse_time(before.signs[0]), parse_time(renewed)
+    times = time_or_none(before.signs[0]), time_or_none(renewed)
     if times[0] is None or times[1] is None or times[0] == times[1]:
         return now
     return min(now, max(before.looked, before.at + (times[1] - times[0])))

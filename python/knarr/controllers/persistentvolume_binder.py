@@ -21,6 +21,7 @@ from typing import Final, Literal
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers._storage.matching import NO_PROVISIONER, Matcher, mismatch, modes_differ
 from knarr.controllers._storage.rows import (
     BIND_COMPLETED,
@@ -41,10 +42,11 @@ from knarr.controllers._storage.rows import (
     withdraw_node,
 )
 from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES, format_time, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.quantity import amount, quantity
+from knarr.kits.text.timestamps import format_time
 
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"
@@ -139,7 +141,7 @@ class _Binder:
         if claim.phase == "Lost":
             return
         if name := claim.volume_name:
-            (stored,) = self._views.ask(Question(VOLUMES.path("", name)))
+            (stored,) = self._views.ask(Question(PERSISTENT_VOLUMES.path("", name)))
             if isinstance(stored, ApiError):
                 is_confirmed = isinstance(stored, NotFound) and volume is None
             else:
@@ -208,7 +210,10 @@ class _Binder:
         writes = self.plan.writes
         is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
         if is_taken_now:
-            ref = {**reference(CLAIMS, claim.namespace, claim.name, claim.uid), "resourceVersion": str(claim.revision)}
+            ref = {
+                **reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid),
+                "resourceVersion": str(claim.revision),
+            }
             body: Object = {"spec": {"claimRef": ref}}
             if volume.is_free:
                 body["metadata"] = {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
@@ -330,7 +335,7 @@ def _mode_events(claim: Claim, volume: Volume) -> list[Event]:
 
 
 def _event(row: Claim | Volume, reason: str, text: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
-    resource = CLAIMS if isinstance(row, Claim) else VOLUMES
+    resource = PERSISTENT_VOLUME_CLAIMS if isinstance(row, Claim) else PERSISTENT_VOLUMES
     return Event(reference(resource, row.namespace, row.name, row.uid), reason, text, kind)
 
 
@@ -343,17 +348,21 @@ CONTROLLER = Controller(
     account="persistent-volume-binder",
     source="persistentvolume-controller",
     watches=(
-        Watch(CLAIMS, Claim, (Itself(),), indexes=("status.phase", "spec.volumeName")),
-        Watch(VOLUMES, Volume, (Itself(),), indexes=("status.phase", "spec.claimRef.name"), labels=True),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),), indexes=("status.phase", "spec.volumeName")),
+        Watch(PERSISTENT_VOLUMES, Volume, (Itself(),), indexes=("status.phase", "spec.claimRef.name"), labels=True),
         Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=("status.phase", "Pending")),)),
-        Watch(VOLUMES, Identity),
+        Watch(PERSISTENT_VOLUMES, Identity),
         Watch(NODES, Node),
     ),
     writes=(
-        Writes(VOLUMES, ("get", "patch"), fields=("spec.claimRef", "metadata.annotations")),
-        Writes(VOLUMES, ("patch",), "status", ("status",)),
-        Writes(CLAIMS, ("get", "patch"), fields=("spec.volumeName", "spec.storageClassName", "metadata.annotations")),
-        Writes(CLAIMS, ("patch",), "status", ("status",)),
+        Writes(PERSISTENT_VOLUMES, ("get", "patch"), fields=("spec.claimRef", "metadata.annotations")),
+        Writes(PERSISTENT_VOLUMES, ("patch",), "status", ("status",)),
+        Writes(
+            PERSISTENT_VOLUME_CLAIMS,
+            ("get", "patch"),
+            fields=("spec.volumeName", "spec.storageClassName", "metadata.annotations"),
+        ),
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), "status", ("status",)),
     ),
     reconcile=reconcile,
 )

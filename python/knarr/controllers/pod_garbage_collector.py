@@ -12,9 +12,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PODS
 from knarr.controllers._disruption.target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import NODES, PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 

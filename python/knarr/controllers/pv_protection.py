@@ -6,9 +6,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.client.resources import PERSISTENT_VOLUMES
 from knarr.controllers._storage.protection import is_held, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import VOLUMES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Itself
 
@@ -31,14 +32,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if volume is None:
         return Plan()
     if is_held(volume, FINALIZER) and volume.phase != "Bound":
-        return Plan([unprotect(VOLUMES, volume, FINALIZER)])
-    return Plan(protect(VOLUMES, volume, FINALIZER))
+        return Plan([unprotect(PERSISTENT_VOLUMES, volume, FINALIZER)])
+    return Plan(protect(PERSISTENT_VOLUMES, volume, FINALIZER))
 
 
 CONTROLLER = Controller(
     name="persistentvolume-protection",
     account="pv-protection-controller",
-    watches=(Watch(VOLUMES, Volume, (Itself(),)),),
-    writes=(Writes(VOLUMES, ("patch",), fields=("metadata.finalizers",)),),
+    watches=(Watch(PERSISTENT_VOLUMES, Volume, (Itself(),)),),
+    writes=(Writes(PERSISTENT_VOLUMES, ("patch",), fields=("metadata.finalizers",)),),
     reconcile=reconcile,
 )

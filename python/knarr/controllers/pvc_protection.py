@@ -8,10 +8,11 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS
 from knarr.controllers._storage.protection import is_held, protect, unprotect
 from knarr.controllers._storage.rows import controller_uid
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CLAIMS, PODS, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import ItsNamespace
 
@@ -43,7 +44,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: /namespace. Its claims are handled together, so that they share one list of pods."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
-    writes = [write for claim in claims for write in protect(CLAIMS, claim, FINALIZER)]
+    writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
     dying = [claim for claim in claims if is_held(claim, FINALIZER)]
     unused = _unused(dying, views[Pod].in_namespace(namespace)) if dying else []
     if not unused:
@@ -53,7 +54,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if isinstance(pods, ApiError):
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])
     unused = _unused(unused, [_row(pod) for pod in pods["items"]])
-    writes += [unprotect(CLAIMS, claim, FINALIZER) for claim in unused]
+    writes += [unprotect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER) for claim in unused]
     return Plan(writes, requeue_after=_RETRY_SECONDS if len(unused) < len(dying) else None)
 
 
@@ -84,10 +85,10 @@ CONTROLLER = Controller(
     name="persistentvolumeclaim-protection",
     account="pvc-protection-controller",
     watches=(
-        Watch(CLAIMS, Claim, (ItsNamespace(),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (ItsNamespace(),)),
         # A pod's volumes never change, so only its creation and deletion matter.
         Watch(PODS, Pod, (ItsNamespace(fields=("spec.volumes", "metadata.deletionGracePeriodSeconds")),)),
     ),
-    writes=(Writes(CLAIMS, ("patch",), fields=("metadata.finalizers",)), Writes(PODS, ("list",))),
+    writes=(Writes(PERSISTENT_VOLUME_CLAIMS, ("patch",), fields=("metadata.finalizers",)), Writes(PODS, ("list",))),
     reconcile=reconcile,
 )

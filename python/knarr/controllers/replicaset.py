@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
+from knarr.client.resources import REPLICA_SETS
 from knarr.controllers._replicas import Replicas
-from knarr.controllers.runtime.objects import REPLICA_SETS
 
 CONTROLLER = Replicas(REPLICA_SETS).controller("replicaset", "replicaset-controller")

@@ -5,8 +5,8 @@ Its ServiceAccount is named `replication-controller`, as in Kubernetes.
 
 from __future__ import annotations
 
+from knarr.client.resources import REPLICATION_CONTROLLERS
 from knarr.controllers._replicas import Replicas
-from knarr.controllers.runtime.objects import REPLICATION_CONTROLLERS
 
 CONTROLLER = Replicas(REPLICATION_CONTROLLERS, labels=True).controller(
     "replicationcontroller", "replication-controller"

@@ -9,8 +9,9 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.client.resources import CONFIG_MAPS, NAMESPACES
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import CONFIG_MAPS, NAMESPACES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 

@@ -10,17 +10,12 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import (
-    IP_ADDRESSES,
-    SERVICE_CIDRS,
-    condition,
-    format_time,
-    parse_time,
-    split,
-)
+from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 FINALIZER: Final = "networking.k8s.io/service-cidr-finalizer"
 _GRACE: Final = (
@@ -61,7 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif _is_needed(views, found):
         _say(plan, found, "False", "Terminating", _HELD, now)
     elif FINALIZER in (found.finalizers or ()):
-        since = parse_time(found.deleted) or now
+        since = time_or_none(found.deleted) or now
         left = _GRACE - (now - since).total_seconds()
         if left > 0:
             # From now on, nothing more is allocated from it.

@@ -19,8 +19,9 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, SERVICES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Every, Itself, NamedByLabel
 from knarr.network.values import parse_address

@@ -6,8 +6,9 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, NamedTuple
 
+from knarr.client.resources import NAMESPACES, SERVICE_ACCOUNTS
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import NAMESPACES, SERVICE_ACCOUNTS, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 

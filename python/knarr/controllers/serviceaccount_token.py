@@ -13,8 +13,9 @@ from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
+from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
 from knarr.controllers.runtime.declare import Controller, Question, Unanswered, Views, Watch, Writes
-from knarr.controllers.runtime.objects import SECRETS, SERVICE_ACCOUNTS, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import ItsNamespace
 from knarr.kits.crypto.pem import key_id_of_secret

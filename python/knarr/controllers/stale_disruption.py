@@ -10,11 +10,13 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.client.resources import PODS
 from knarr.controllers._disruption.target import disruption_target
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import PODS, parse_time, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import time_or_none
 
 _STALE: Final = 120.0  # seconds after which the deletion is no longer expected
 _STATUS: Final = "status.conditions[type=DisruptionTarget].status"
@@ -41,7 +43,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return Plan()
     if pod.deleted is not None or pod.phase in ("Succeeded", "Failed"):
         return Plan()
-    since = parse_time(pod.since)
+    since = time_or_none(pod.since)
     if since is not None and (left := _STALE - (now - since).total_seconds()) > 0:
         return Plan(requeue_after=left)
     body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}

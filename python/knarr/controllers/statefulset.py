@@ -18,6 +18,7 @@ from itertools import groupby
 from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
+from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers import _revisions
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import available_in, burst
@@ -35,18 +36,10 @@ from knarr.controllers._statefulset.pods import (
     ordinal_of,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes, paths_of
-from knarr.controllers.runtime.objects import (
-    CLAIMS,
-    CONTROLLER_REVISIONS,
-    PODS,
-    STATEFUL_SETS,
-    adopt,
-    parse_time,
-    release,
-    split,
-)
+from knarr.controllers.runtime.objects import adopt, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
+from knarr.kits.text.timestamps import time_or_none
 
 _HASH: Final = "controller.kubernetes.io/hash"
 _CLAIM_PAUSE_MIN, _CLAIM_PAUSE_MAX = 1.0, 30.0  # seconds between checks for a claim that is being deleted
@@ -212,7 +205,7 @@ def _may_create(work: _Work, member: Member) -> bool:
         work.plan.events.append(work.event("create", member, f"pvc {claim.name} is being deleted"))
     work.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
     # A claim without the set's labels wakes nobody. The pause doubles, which also limits the events.
-    waited = (work.now - (parse_time(claim.deleted) or work.now)).total_seconds()
+    waited = (work.now - (time_or_none(claim.deleted) or work.now)).total_seconds()
     work.look_again(min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
     return False
 
@@ -345,7 +338,11 @@ CONTROLLER = Controller(
     watches=(
         Watch(STATEFUL_SETS, StatefulSet, (Itself(),)),
         *_revisions.watches(STATEFUL_SETS, StatefulSet),
-        Watch(CLAIMS, Claim, (SelectedBy(StatefulSet, "spec.selector"), ItsController(STATEFUL_SETS.kind))),
+        Watch(
+            PERSISTENT_VOLUME_CLAIMS,
+            Claim,
+            (SelectedBy(StatefulSet, "spec.selector"), ItsController(STATEFUL_SETS.kind)),
+        ),
         Watch(
             PODS,
             Pod,
@@ -361,7 +358,7 @@ CONTROLLER = Controller(
     writes=(
         Writes(STATEFUL_SETS, ("get",)),
         Writes(PODS, ("create", "delete", "patch")),
-        Writes(CLAIMS, ("create", "patch"), fields=("metadata.ownerReferences",)),
+        Writes(PERSISTENT_VOLUME_CLAIMS, ("create", "patch"), fields=("metadata.ownerReferences",)),
         Writes(CONTROLLER_REVISIONS, ("create", "delete", "patch")),
         Writes(STATEFUL_SETS, ("patch",), "status", ("status",)),
     ),

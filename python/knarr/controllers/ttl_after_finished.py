@@ -6,11 +6,12 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 from typing import Annotated, NamedTuple
 
-from knarr.controllers._job.pods import JOBS
+from knarr.client.resources import JOBS
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import parse_time, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.text.timestamps import time_or_none
 
 
 class Finished(NamedTuple):
@@ -33,7 +34,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if job is None or job.deleted is not None or job.keep is None:
         return plan
     ends = [time for is_so, time in ((job.complete, job.completed), (job.failed, job.failed_at)) if is_so == "True"]
-    end = parse_time(ends[0]) if ends else None
+    end = time_or_none(ends[0]) if ends else None
     if end is None:
         return plan
     left = (end + timedelta(seconds=job.keep) - now).total_seconds()

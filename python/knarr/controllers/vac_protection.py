@@ -6,9 +6,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated, Final, NamedTuple
 
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES
 from knarr.controllers._storage.protection import is_held, protect, unprotect
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
-from knarr.controllers.runtime.objects import ATTRIBUTES_CLASSES, CLAIMS, VOLUMES, split
+from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
 
@@ -54,8 +55,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if found is None:
         return Plan()
     if is_held(found, FINALIZER) and not _is_used(views, found.name):
-        return Plan([unprotect(ATTRIBUTES_CLASSES, found, FINALIZER)])
-    return Plan(protect(ATTRIBUTES_CLASSES, found, FINALIZER))
+        return Plan([unprotect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER)])
+    return Plan(protect(VOLUME_ATTRIBUTES_CLASSES, found, FINALIZER))
 
 
 def _is_used(views: Views, name: str) -> bool:
@@ -67,10 +68,10 @@ CONTROLLER = Controller(
     name="volumeattributesclass-protection",
     account="volumeattributesclass-protection-controller",
     watches=(
-        Watch(ATTRIBUTES_CLASSES, Class, (Itself(),)),
-        Watch(CLAIMS, Claim, (Every(Class),), indexes=_OF_CLAIMS),
-        Watch(VOLUMES, Volume, (Every(Class),), indexes=(_NAMED,)),
+        Watch(VOLUME_ATTRIBUTES_CLASSES, Class, (Itself(),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Every(Class),), indexes=_OF_CLAIMS),
+        Watch(PERSISTENT_VOLUMES, Volume, (Every(Class),), indexes=(_NAMED,)),
     ),
-    writes=(Writes(ATTRIBUTES_CLASSES, ("patch",), fields=("metadata.finalizers",)),),
+    writes=(Writes(VOLUME_ATTRIBUTES_CLASSES, ("patch",), fields=("metadata.finalizers",)),),
     reconcile=reconcile,
 )

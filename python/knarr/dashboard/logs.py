@@ -9,7 +9,7 @@ from typing import Final
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
 from knarr.client.protocol import Object
-from knarr.client.workloads import PODS
+from knarr.client.resources import PODS
 from knarr.logs.query import LogQuery
 
 TAIL_LINES: Final = 1000

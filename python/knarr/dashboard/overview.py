@@ -12,14 +12,12 @@ from typing import Any, Final, NamedTuple
 from knarr._core import View, WatchStatus
 from knarr.client.errors import Forbidden, NotFound, of_status
 from knarr.client.http import HttpClient
-from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import NODES, PODS
+from knarr.client.protocol import Object
+from knarr.client.resources import ENDPOINT_SLICES, NODE_S, NODES, PODS
 from knarr.dashboard.mirror import Mirror
 from knarr.dashboard.sources import Polled, Throttled, error_json
 from knarr.kits.text.quantity import quantity
 
-_NODE_METRICS: Final = Resource("metrics.k8s.io", "v1beta1", "nodes", "NodeMetrics", namespaced=False)
-_ENDPOINT_SLICES: Final = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
 _MASTERS_SECONDS: Final = 2.0
 _USAGE_SECONDS: Final = 10.0
 _SAMPLES_MAX: Final = 360
@@ -81,7 +79,7 @@ async def masters(http: HttpClient) -> list[Object]:
     try:
         group = await http.call("GET", "/knarr/v1/members")
     except (NotFound, Forbidden):
-        endpoints = (await http.get(_ENDPOINT_SLICES, "kubernetes", "default")).get("endpoints") or []
+        endpoints = (await http.get(ENDPOINT_SLICES, "kubernetes", "default")).get("endpoints") or []
         return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
     return [
         {
@@ -138,7 +136,7 @@ class Overview:
             tasks.create_task(self._usage.run())
 
     async def _read_usage(self) -> Usage:
-        items = (await self._http.list(_NODE_METRICS))["items"]
+        items = (await self._http.list(NODE_S))["items"]
         usage = {
             each["metadata"]["name"]: (_amount(each["usage"], "cpu"), _amount(each["usage"], "memory"))
             for each in items

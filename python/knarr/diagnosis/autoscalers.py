@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import API_SERVICES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
-from knarr.diagnosis.objects import API_SERVICES, at, condition, conditions_of, explanation, ref_of, title
+from knarr.diagnosis.objects import at, condition, conditions_of, explanation, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import counted
 

@@ -12,15 +12,17 @@ from dataclasses import dataclass
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import SECRETS
 from knarr.codec import json_dumps
 from knarr.diagnosis import references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
-from knarr.diagnosis.objects import SECRETS, at, explanation, name_of, namespace_of, seconds_of
+from knarr.diagnosis.objects import at, explanation, name_of, namespace_of
 from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
 from knarr.diagnosis.wording import command, counted
 from knarr.kits.text.human_time import duration
+from knarr.kits.text.timestamps import seconds_or_zero
 
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing")
@@ -144,7 +146,7 @@ async def _ended(container: Container, ended: Object, severity: Severity) -> Cau
     inquiry, code, reason = container.inquiry, ended["exitCode"], ended.get("reason")
     previous = "terminated" not in container.status["state"]
     history = f"in pod {name_of(container.pod)}, it "
-    started, finished = seconds_of(ended.get("startedAt")), seconds_of(ended.get("finishedAt"))
+    started, finished = seconds_or_zero(ended.get("startedAt")), seconds_or_zero(ended.get("finishedAt"))
     history += f"ended {inquiry.ago(finished)}" if finished else "has ended"
     history += f" after running for {duration(finished - started)}" if 0 < started <= finished else ""
     if restarts := container.status.get("restartCount"):
@@ -196,7 +198,7 @@ async def _stopped_by_node(container: Container, ended: Object, severity: Severi
         return None
     events = await container.events()
     for event in events:
-        if event.time < seconds_of(ended.get("startedAt")) and ended["exitCode"] not in _STOPPED_CODES:
+        if event.time < seconds_or_zero(ended.get("startedAt")) and ended["exitCode"] not in _STOPPED_CODES:
             break
         if event.reason == "FailedPostStartHook":
             text = f"{container} was stopped because its postStart hook failed"
@@ -208,7 +210,7 @@ async def _stopped_by_node(container: Container, ended: Object, severity: Severi
             hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
             evidence = _probe_evidence(container, probe, events)
             return await container.cause(severity, "ProbeFailed", text, *evidence, history, hint=hint)
-    started, finished = seconds_of(ended.get("startedAt")), seconds_of(ended.get("finishedAt"))
+    started, finished = seconds_or_zero(ended.get("startedAt")), seconds_or_zero(ended.get("finishedAt"))
     for event in events:
         if event.reason == "Killing" and started <= event.time <= finished + 1:
             text = f"{container} was stopped by its node"
@@ -233,7 +235,7 @@ async def _running(container: Container, running: Object, last: Object | None) -
     inquiry, status, since = container.inquiry, container.status, running.get("startedAt")
     works = status.get("ready") and not container.is_init
     if last and has_restarted_recently(status, inquiry.now) and (last["exitCode"] or not container.is_init):
-        brief = seconds_of(last.get("finishedAt")) - seconds_of(last.get("startedAt")) < RECENT_SECONDS
+        brief = seconds_or_zero(last.get("finishedAt")) - seconds_or_zero(last.get("startedAt")) < RECENT_SECONDS
         if brief and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
             return [await _ended(container, last, "error")]
         causes = [await _ended(container, last, "warning")]

@@ -7,24 +7,18 @@ from typing import Final
 
 from knarr.api._names import built_in_groups
 from knarr.client.protocol import Object
-from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import (
-    CLAIMS,
+from knarr.client.resources import (
     CRON_JOBS,
     DAEMON_SETS,
     DEPLOYMENTS,
     JOBS,
+    PERSISTENT_VOLUME_CLAIMS,
     REPLICA_SETS,
     SERVICES,
     STATEFUL_SETS,
-    conditions_of,
-    explanation,
-    is_outdated,
-    namespace_of,
-    ref_of,
-    title,
-    uid_of,
 )
+from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
+from knarr.diagnosis.objects import conditions_of, explanation, is_outdated, namespace_of, ref_of, title, uid_of
 from knarr.diagnosis.wording import listed
 from knarr.diagnosis.workloads import controller_uid
 
@@ -32,7 +26,16 @@ from knarr.diagnosis.workloads import controller_uid
 _SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
 _GOOD: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 _BAD: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
-_OWNED: Final = (DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS, REPLICA_SETS, CRON_JOBS, JOBS, SERVICES, CLAIMS)
+_OWNED: Final = (
+    DEPLOYMENTS,
+    STATEFUL_SETS,
+    DAEMON_SETS,
+    REPLICA_SETS,
+    CRON_JOBS,
+    JOBS,
+    SERVICES,
+    PERSISTENT_VOLUME_CLAIMS,
+)
 
 
 @cache

@@ -9,9 +9,9 @@ import re
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.client.workloads import PODS
+from knarr.client.resources import API_SERVICES, PODS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
-from knarr.diagnosis.objects import API_SERVICES, at, condition, name_of, namespace_of, ref_of, title
+from knarr.diagnosis.objects import at, condition, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.wording import command, listed
 
 #: What the finalizers of Kubernetes' own controllers wait for. Removing one by hand loses data or leaks resources.

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from knarr.client.protocol import Object
+from knarr.client.resources import SERVICES
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import SERVICES, WEBHOOK_CONFIGURATIONS, at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.objects import WEBHOOK_CONFIGURATIONS, at, condition, explanation, name_of, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import ObjectRef
 from knarr.diagnosis.services import backend_causes, ready_endpoints

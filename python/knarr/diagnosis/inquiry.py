@@ -8,22 +8,15 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import JOBS, REPLICA_SETS
 from knarr.codec import json_loads
-from knarr.diagnosis.objects import (
-    JOBS,
-    REPLICA_SETS,
-    controller_of,
-    namespace_of,
-    ref_of,
-    ref_to,
-    seconds_of,
-    uid_of,
-)
+from knarr.diagnosis.objects import controller_of, namespace_of, ref_of, ref_to, uid_of
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.report import Finding, ObjectRef, Severity
 from knarr.diagnosis.wording import printable
 from knarr.kits.text.human_time import duration
+from knarr.kits.text.timestamps import seconds_or_zero
 
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30
@@ -165,7 +158,7 @@ class Inquiry:
 
     def seconds_since(self, timestamp: Any) -> float:
         """0 if there is no such time."""
-        return max(self.now - (seconds_of(timestamp) or self.now), 0)
+        return max(self.now - (seconds_or_zero(timestamp) or self.now), 0)
 
     def age(self, timestamp: Any) -> str:
         return duration(self.seconds_since(timestamp))

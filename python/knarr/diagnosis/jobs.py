@@ -5,23 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import JOBS
 from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict, only_warnings
-from knarr.diagnosis.objects import (
-    JOBS,
-    at,
-    condition,
-    explanation,
-    name_of,
-    namespace_of,
-    ref_of,
-    seconds_of,
-    title,
-    uid_of,
-)
+from knarr.diagnosis.objects import at, condition, explanation, name_of, namespace_of, ref_of, title, uid_of
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
 from knarr.diagnosis.wording import command, counted
 from knarr.diagnosis.workloads import controller_uid, pods_of
+from knarr.kits.text.timestamps import seconds_or_zero
 
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 
@@ -72,7 +63,7 @@ async def _failed(inquiry: Inquiry, job: Object, pods: list[Pod]) -> list[Cause]
     )
     started = at(job, "status", "startTime")  # an earlier Job may have had the same name
     cause.logs = await inquiry.reader.stored_log(
-        namespace_of(job), workload=f"Job/{name_of(job)}", since=seconds_of(started)
+        namespace_of(job), workload=f"Job/{name_of(job)}", since=seconds_or_zero(started)
     )
     if not cause.logs and at(job, "spec", "template", "spec", "restartPolicy") == "OnFailure":
         cause.hint = "its pods are deleted when it fails: to keep their logs, run it with restartPolicy: Never"
@@ -86,8 +77,8 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     jobs = sorted(jobs or (), key=lambda job: (job["metadata"]["creationTimestamp"], name_of(job)))
     finished = [job for job in jobs if condition(job, "Complete", "True") or _failure(job)]
     active = [job for job in jobs if job not in finished]
-    scheduled, succeeded = (seconds_of(status.get(field)) for field in ("lastScheduleTime", "lastSuccessfulTime"))
-    latest = [job for job in finished[-1:] if seconds_of(job["metadata"]["creationTimestamp"]) >= succeeded]
+    scheduled, succeeded = (seconds_or_zero(status.get(field)) for field in ("lastScheduleTime", "lastSuccessfulTime"))
+    latest = [job for job in finished[-1:] if seconds_or_zero(job["metadata"]["creationTimestamp"]) >= succeeded]
     causes = await inquiry.causes_of([*latest, *active])
     if item["spec"].get("suspend"):
         return Verdict("it is suspended", causes, conclusive=False)

@@ -8,19 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.client.workloads import NODES
+from knarr.client.resources import NODES, POD_DISRUPTION_BUDGETS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import (
-    BUDGETS,
-    at,
-    condition,
-    conditions_of,
-    explanation,
-    name_of,
-    namespace_of,
-    ref_of,
-    title,
-)
+from knarr.diagnosis.objects import at, condition, conditions_of, explanation, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.wording import command, counted, listed
 from knarr.pods import selects
@@ -73,7 +63,7 @@ async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause
     """Why a pod of a cordoned node cannot be evicted; empty if it can."""
     if not pod.drained or pod.deleted or pod.ended or pod.phase == "Pending":
         return []
-    budgets = await inquiry.reader.objects(BUDGETS, pod.namespace) or ()
+    budgets = await inquiry.reader.objects(POD_DISRUPTION_BUDGETS, pod.namespace) or ()
     own = [each for each in budgets if selects(at(each, "spec", "selector"), pod.labels)]
     if not own:
         return []

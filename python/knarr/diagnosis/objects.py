@@ -2,34 +2,11 @@
 
 from __future__ import annotations
 
-from datetime import datetime
 from typing import Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.diagnosis.report import ObjectRef
 
-SECRETS: Final = Resource("", "v1", "secrets", "Secret")
-CONFIG_MAPS: Final = Resource("", "v1", "configmaps", "ConfigMap")
-EVENTS: Final = Resource("", "v1", "events", "Event")
-SERVICES: Final = Resource("", "v1", "services", "Service")
-SERVICE_ACCOUNTS: Final = Resource("", "v1", "serviceaccounts", "ServiceAccount")
-QUOTAS: Final = Resource("", "v1", "resourcequotas", "ResourceQuota")
-CLAIMS: Final = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
-VOLUMES: Final = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
-REPLICATION_CONTROLLERS: Final = Resource("", "v1", "replicationcontrollers", "ReplicationController")
-DEPLOYMENTS: Final = Resource("apps", "v1", "deployments", "Deployment")
-REPLICA_SETS: Final = Resource("apps", "v1", "replicasets", "ReplicaSet")
-STATEFUL_SETS: Final = Resource("apps", "v1", "statefulsets", "StatefulSet")
-DAEMON_SETS: Final = Resource("apps", "v1", "daemonsets", "DaemonSet")
-JOBS: Final = Resource("batch", "v1", "jobs", "Job")
-CRON_JOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")
-AUTOSCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler")
-BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget")
-SLICES: Final = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
-INGRESSES: Final = Resource("networking.k8s.io", "v1", "ingresses", "Ingress")
-INGRESS_CLASSES: Final = Resource("networking.k8s.io", "v1", "ingressclasses", "IngressClass", namespaced=False)
-STORAGE_CLASSES: Final = Resource("storage.k8s.io", "v1", "storageclasses", "StorageClass", namespaced=False)
-API_SERVICES: Final = Resource("apiregistration.k8s.io", "v1", "apiservices", "APIService", namespaced=False)
 WEBHOOK_CONFIGURATIONS: Final = tuple(
     Resource("admissionregistration.k8s.io", "v1", f"{kind.lower()}s", kind, namespaced=False)
     for kind in ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
@@ -95,14 +72,6 @@ def condition(item: Object, type_: str, status: str = "") -> Object:
 def explanation(entry: Object) -> str:
     """`Reason: message`, of a condition or a container's state."""
     return ": ".join(str(entry[field]) for field in ("reason", "message") if entry.get(field))
-
-
-def seconds_of(timestamp: Any) -> float:
-    """Since 1970; 0 for anything that is not a time."""
-    try:
-        return datetime.fromisoformat(timestamp).timestamp()
-    except (TypeError, ValueError):
-        return 0.0
 
 
 def is_outdated(item: Object, entry: Object | None = None) -> bool:

@@ -11,7 +11,8 @@ from typing import Any, Final, TypeVar
 from knarr.client.protocol import Object
 from knarr.client.workloads import container_ports
 from knarr.codec import json_dumps
-from knarr.diagnosis.objects import at, condition, controller_of, seconds_of
+from knarr.diagnosis.objects import at, condition, controller_of
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import pod_total, selects
 
 T = TypeVar("T", bound=Hashable)
@@ -127,7 +128,7 @@ def has_restarted_recently(status: Object, now: float) -> bool:
     """status: of a container."""
     if not status.get("restartCount"):
         return False
-    return now - seconds_of(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS
+    return now - seconds_or_zero(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS
 
 
 def claims_of(pod: Object) -> Iterator[str]:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.client.workloads import NODES
+from knarr.client.resources import NODES
 from knarr.diagnosis import references
 from knarr.diagnosis.containers import Container, check_container
 from knarr.diagnosis.deletion import finalizers

@@ -16,11 +16,12 @@ from knarr.client.errors import ApiError, ConnectionFailed, Forbidden, InputErro
 from knarr.client.http import HttpClient
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
 from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import PODS
+from knarr.client.resources import CONFIG_MAPS, EVENTS, PODS, SECRETS
 from knarr.codec import json_loads
-from knarr.diagnosis.objects import CONFIG_MAPS, EVENTS, SECRETS, at, name_of, namespace_of, seconds_of, uid_of
+from knarr.diagnosis.objects import at, name_of, namespace_of, uid_of
 from knarr.diagnosis.pod_index import Pod, PodIndex
 from knarr.diagnosis.wording import listed, shortened
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.logs.query import LogQuery
 from knarr.values import selector_text
 
@@ -353,7 +354,7 @@ def _event(item: Object) -> Event:
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
     message = shortened(message, _MESSAGE_MAX)
-    return Event(seconds_of(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
+    return Event(seconds_or_zero(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
 
 
 def _revision(item: Object) -> int:

@@ -8,8 +8,9 @@ from typing import NamedTuple
 
 from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.diagnosis.inquiry import Cause, Inquiry
-from knarr.diagnosis.objects import CONFIG_MAPS, SECRETS, at, name_of, namespace_of, ref_to
+from knarr.diagnosis.objects import at, name_of, namespace_of, ref_to
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import listed
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 import re
 
 from knarr.client.protocol import Object
+from knarr.client.resources import RESOURCE_QUOTAS, SERVICE_ACCOUNTS
 from knarr.codec import Quantity, QuantityError
 from knarr.diagnosis.extensions import failing_webhook
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import QUOTAS, SERVICE_ACCOUNTS, at, condition, namespace_of, ref_of, ref_to, title
+from knarr.diagnosis.objects import at, condition, namespace_of, ref_of, ref_to, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import command, listed
 
@@ -46,7 +47,7 @@ async def _rejected(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
     elif match := re.match(r"failed quota: (\S+): (must specify .*)", error):
         text = f"ResourceQuota {match[1]} requires requests or limits that the pod lacks"
         hint = "set them in each container, or give the namespace a LimitRange with defaults"
-        quota = ref_to(QUOTAS, match[1], namespace)
+        quota = ref_to(RESOURCE_QUOTAS, match[1], namespace)
         return [inquiry.cause("error", "QuotaNeedsResources", text, quota, f"{lacks}: {match[2]}", hint=hint)]
     elif match := re.match(r'violates PodSecurity "([^"]+)": (.*)', error, re.S):
         text = f"{lacks}: they violate the Pod Security level {match[1]}"
@@ -69,7 +70,7 @@ async def _quota_exceeded(
     inquiry: Inquiry, namespace: str, lacks: str, name: str, requested: str, used: str, limited: str
 ) -> Cause | None:
     """None if the request fits by now. The last three are from the error: `cpu=1,memory=1Gi`."""
-    quota = await inquiry.reader.get(QUOTAS, name, namespace)
+    quota = await inquiry.reader.get(RESOURCE_QUOTAS, name, namespace)
     if quota is None:
         usage, hard = _amounts(used), _amounts(limited)
     else:
@@ -86,7 +87,7 @@ async def _quota_exceeded(
     if not evidence:
         return None
     text, hint = f"ResourceQuota {name} is exceeded", "raise the quota, request less, or remove something else"
-    cause = inquiry.cause("error", "QuotaExceeded", text, ref_to(QUOTAS, name, namespace), hint=hint)
+    cause = inquiry.cause("error", "QuotaExceeded", text, ref_to(RESOURCE_QUOTAS, name, namespace), hint=hint)
     cause.evidence += evidence
     return cause
 

@@ -10,7 +10,26 @@ from typing import Final
 from knarr.client.errors import InputError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import NAMESPACES, NODES, PODS
+from knarr.client.resources import (
+    API_SERVICES,
+    CRON_JOBS,
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    HORIZONTAL_POD_AUTOSCALERS,
+    INGRESSES,
+    JOBS,
+    NAMESPACES,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    POD_DISRUPTION_BUDGETS,
+    PODS,
+    REPLICA_SETS,
+    REPLICATION_CONTROLLERS,
+    RESOURCE_QUOTAS,
+    SERVICES,
+    STATEFUL_SETS,
+)
 from knarr.diagnosis import objects
 from knarr.diagnosis.autoscalers import check_autoscaler
 from knarr.diagnosis.custom import check_by_conditions, is_custom
@@ -39,22 +58,22 @@ from knarr.kits import clock
 #: In the order in which everything is examined: owners before what they own, and kinds before those that refer to them.
 _CHECKS: Final[dict[Resource, Check]] = {
     NODES: check_node,
-    objects.DEPLOYMENTS: check_deployment,
-    objects.STATEFUL_SETS: check_stateful_set,
-    objects.DAEMON_SETS: check_daemon_set,
-    objects.REPLICA_SETS: check_replica_set,
-    objects.REPLICATION_CONTROLLERS: check_replica_set,
-    objects.CRON_JOBS: check_cron_job,
-    objects.JOBS: check_job,
+    DEPLOYMENTS: check_deployment,
+    STATEFUL_SETS: check_stateful_set,
+    DAEMON_SETS: check_daemon_set,
+    REPLICA_SETS: check_replica_set,
+    REPLICATION_CONTROLLERS: check_replica_set,
+    CRON_JOBS: check_cron_job,
+    JOBS: check_job,
     PODS: check_pod,
-    objects.CLAIMS: check_claim,
-    objects.VOLUMES: check_volume,
-    objects.SERVICES: check_service,
-    objects.INGRESSES: check_ingress,
-    objects.AUTOSCALERS: check_autoscaler,
-    objects.BUDGETS: check_budget,
-    objects.QUOTAS: check_quota,
-    objects.API_SERVICES: check_api_service,
+    PERSISTENT_VOLUME_CLAIMS: check_claim,
+    PERSISTENT_VOLUMES: check_volume,
+    SERVICES: check_service,
+    INGRESSES: check_ingress,
+    HORIZONTAL_POD_AUTOSCALERS: check_autoscaler,
+    POD_DISRUPTION_BUDGETS: check_budget,
+    RESOURCE_QUOTAS: check_quota,
+    API_SERVICES: check_api_service,
     **dict.fromkeys(objects.WEBHOOK_CONFIGURATIONS, check_webhooks),
     NAMESPACES: check_namespace,
 }
@@ -129,7 +148,7 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
         return await inquiry.causes_of_pods(pod for pod in pods if pod.owner not in inquiry.judged or pod.deleted)
     causes: list[Cause] = []
     for item in await inquiry.reader.objects(resource, namespace) or ():
-        is_judged = resource in (objects.REPLICA_SETS, objects.JOBS) and controller_uid(item) in inquiry.judged
+        is_judged = resource in (REPLICA_SETS, JOBS) and controller_uid(item) in inquiry.judged
         if is_judged and "deletionTimestamp" not in item["metadata"]:
             inquiry.judged.add(uid_of(item))
         else:

@@ -11,11 +11,11 @@ from collections import Counter
 from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
-from knarr.client.workloads import NODES
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS
 from knarr.codec import Quantity, json_dumps
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.nodes import not_ready
-from knarr.diagnosis.objects import CLAIMS, at, condition, name_of, namespace_of
+from knarr.diagnosis.objects import at, condition, name_of, namespace_of
 from knarr.diagnosis.pod_index import claims_of
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import amount, counted, listed
@@ -78,10 +78,10 @@ async def _claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     namespace, causes = namespace_of(pod), []
     is_generated = {f"{name_of(pod)}-{each['name']}" for each in pod["spec"].get("volumes", ()) if "ephemeral" in each}
     for name in claims_of(pod):
-        claim = await inquiry.reader.get(CLAIMS, name, namespace)
+        claim = await inquiry.reader.get(PERSISTENT_VOLUME_CLAIMS, name, namespace)
         if claim is MISSING and name not in is_generated:
             evidence, hint = f"pod {name_of(pod)} uses it", f"create it in namespace {namespace}, or correct the name"
-            causes.append(inquiry.missing(CLAIMS, name, namespace, evidence, hint=hint))
+            causes.append(inquiry.missing(PERSISTENT_VOLUME_CLAIMS, name, namespace, evidence, hint=hint))
         elif claim:
             causes += [each for each in (await inquiry.check(claim)).causes if each.severity != "warning"]
     return causes

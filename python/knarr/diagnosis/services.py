@@ -7,21 +7,17 @@ from typing import Final
 
 from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Object
-from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
-from knarr.diagnosis.objects import (
+from knarr.client.resources import (
     DAEMON_SETS,
     DEPLOYMENTS,
+    ENDPOINT_SLICES,
     INGRESS_CLASSES,
     SECRETS,
     SERVICES,
-    SLICES,
     STATEFUL_SETS,
-    at,
-    name_of,
-    namespace_of,
-    ref_of,
-    title,
 )
+from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
+from knarr.diagnosis.objects import at, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import Severity
@@ -41,7 +37,9 @@ def _service_of(endpoint_slice: Object) -> str:
 async def ready_endpoints(inquiry: Inquiry, service: Object) -> int | None:
     """Of the address family that has most."""
     name = name_of(service)
-    slices = await inquiry.reader.grouped(SLICES, namespace_of(service), _service_of, name, f"{_SERVICE_NAME}={name}")
+    slices = await inquiry.reader.grouped(
+        ENDPOINT_SLICES, namespace_of(service), _service_of, name, f"{_SERVICE_NAME}={name}"
+    )
     if slices is None:
         return None
     families = {each["addressType"] for each in slices}

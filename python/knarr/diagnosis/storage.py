@@ -8,8 +8,9 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict
-from knarr.diagnosis.objects import STORAGE_CLASSES, VOLUMES, at, condition, explanation, name_of, ref_of, title
+from knarr.diagnosis.objects import at, condition, explanation, name_of, ref_of, title
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.wording import listed
 
@@ -42,8 +43,10 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
         spec.get("volumeName"),
         claim["metadata"]["creationTimestamp"],
     )
-    if volume and await reader.get(VOLUMES, volume) is MISSING:
-        return inquiry.missing(VOLUMES, volume, "", f"{title(claim)} names it", hint="create it, or correct volumeName")
+    if volume and await reader.get(PERSISTENT_VOLUMES, volume) is MISSING:
+        return inquiry.missing(
+            PERSISTENT_VOLUMES, volume, "", f"{title(claim)} names it", hint="create it, or correct volumeName"
+        )
     storage_class = await reader.get(STORAGE_CLASSES, class_name) if class_name and not volume else None
     if storage_class is MISSING:
         names = listed(map(name_of, await reader.objects(STORAGE_CLASSES) or ()))

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from knarr.client.protocol import Object
+from knarr.client.resources import REPLICA_SETS
 from knarr.codec import json_loads
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error, only_warnings
 from knarr.diagnosis.objects import (
-    REPLICA_SETS,
     at,
     condition,
     controller_of,

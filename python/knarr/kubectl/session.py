@@ -19,13 +19,13 @@ from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.kubeconfig_file import read
 from knarr.client.wire import Blocking, Wire, each, finish, lines
+from knarr.kits.objects import Object as Object
 from knarr.kubectl.errors import CommandError, Unprefixed
 from knarr.kubectl.flags import Flag, Flags
 from knarr.values import duration_seconds
 
 T = TypeVar("T")
 Params = Mapping[str, str]
-Object = dict[str, Any]
 
 JSON: Final = "application/json"
 TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"

@@ -16,6 +16,7 @@ from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.kits import clock
+from knarr.kits.text.timestamps import format_time
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError
 from knarr.values import merged
@@ -154,7 +155,7 @@ class HollowNodes:
 
 
 def _plain(name: str, labels: Mapping[str, str]) -> Object:
-    now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
+    now = format_time(clock.now())
     good = {"status": "True", "reason": "KubeletReady", "message": "this node runs no containers"}
     return {
         "apiVersion": "v1",

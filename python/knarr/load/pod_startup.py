@@ -6,10 +6,8 @@ import time
 from typing import Final
 
 from knarr import _core
-from knarr.client.protocol import Resource
 from knarr.load.slo import FAILED, Call, Recorder
 
-PODS: Final = Resource("", "v1", "pods", "Pod")
 _START: Final = Call("start", "pods")
 _LATE: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
 

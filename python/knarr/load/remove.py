@@ -11,13 +11,11 @@ from knarr import _core
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
-from knarr.client.workloads import NAMESPACES, NODES
+from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.load.nodes import HollowNodes
-from knarr.load.pod_startup import PODS
 from knarr.load.steps import Say, Steps
 
-_LEASES: Final = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 _LEASE_NAMESPACE: Final = "kube-node-lease"
 _STILL_MAX: Final = 120.0  # give up after this many seconds without progress
 _SILENCE_MAX: Final = 30.0  # give up after this many seconds without a response
@@ -36,7 +34,7 @@ async def remove(client: HttpClient, steps: Steps, nodes: HollowNodes | None, ki
     if nodes is None:
         return
     nodes.stop()
-    for resource, namespace in ((NODES, ""), (_LEASES, _LEASE_NAMESPACE)):
+    for resource, namespace in ((NODES, ""), (LEASES, _LEASE_NAMESPACE)):
         if nodes.count:
             await _delete_numbered(client, f"{resource.path(namespace)}/{nodes.prefix}$N", nodes.count)
         await _sweep_all(client, steps, resource, namespace, say)

@@ -19,9 +19,10 @@ from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.client.protocol import Object, Resource
-from knarr.client.workloads import NAMESPACES, NODES
+from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
+from knarr.kits.text.timestamps import format_time
 from knarr.load.host import Usage, connections
 from knarr.load.masters import with_all_masters
 from knarr.load.nodes import HollowNodes
@@ -113,7 +114,7 @@ class _Run:
             if watcher.started and (failure is None or isinstance(failure, TimeUp) or steps.moments):
                 times = {
                     "version": version,
-                    "began": began.strftime("%Y-%m-%dT%H:%M:%SZ"),
+                    "began": format_time(began),
                     "seconds": round(seconds, 2),
                 }
                 show(

@@ -24,12 +24,14 @@ from knarr.client.errors import (
 )
 from knarr.client.http import HttpClient, failure
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import PODS
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
+from knarr.kits.text.timestamps import format_micro_time
 from knarr.load import scenario as words
 from knarr.load.leader import find as find_process
 from knarr.load.nodes import HollowNodes
-from knarr.load.pod_startup import PODS, Starts
+from knarr.load.pod_startup import Starts
 from knarr.load.slo import FAILED, Call, Recorder
 from knarr.sdk.kinds import Kinds
 
@@ -200,7 +202,7 @@ class Steps:
             case words.Scale():
                 return await self._patch(step, "scale", {"spec": {"replicas": step.replicas}}, "scale")
             case words.Rollout():
-                at = {"kubectl.kubernetes.io/restartedAt": clock.now().strftime("%Y-%m-%dT%H:%M:%S.%fZ")}
+                at = {"kubectl.kubernetes.io/restartedAt": format_micro_time(clock.now())}
                 return await self._patch(step, "rollout", {"spec": {"template": {"metadata": {"annotations": at}}}})
             case words.Delete():
                 made = self._made[step.of]

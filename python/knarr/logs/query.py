@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -30,15 +29,6 @@ _COMMON = ("timeout", "pretty")  # clients add them to any request, and the gate
 _PATTERN_CHARACTERS_MAX = 4096
 _FOLDED_CLASSES_MAX = 16  # to ignore case in a large class of characters, the compiler visits each of them
 _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
-_TIME = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]\d\d:\d\d)", re.ASCII)
-
-
-def parse_time(text: str) -> int:
-    """An RFC 3339 time in nanoseconds since 1970. Raises ValueError."""
-    if (found := _TIME.fullmatch(text)) is None:
-        raise ValueError(f"{text!r} is not an RFC 3339 time")
-    seconds = int(datetime.fromisoformat(found[1] + found[3]).timestamp())
-    return seconds * 10**9 + int((found[2] or "")[:9].ljust(9, "0"))
 
 
 @dataclass(frozen=True, kw_only=True)

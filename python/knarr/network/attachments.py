@@ -8,7 +8,7 @@ from ipaddress import IPv4Interface
 from pathlib import Path
 from typing import NamedTuple
 
-from knarr.network.services import Object
+from knarr.kits.objects import Object
 
 LIBCNI_RESULTS = Path("/var/lib/cni/results")
 POD_LINK = "eth0"

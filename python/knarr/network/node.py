@@ -10,6 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from knarr.client import Client
+from knarr.client.resources import NAMESPACES
+from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, supervise
 from knarr.network import bridge, dns, firewall, nft
 from knarr.network.attachments import LocalPod, LocalPods
@@ -26,9 +28,8 @@ from knarr.network.reconcile import reconcile
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.service_proxy.service_routes import ServiceRoutes
-from knarr.network.services import Object
 from knarr.network.values import Warn
-from knarr.network.watches import NAMESPACES, Record, Watch
+from knarr.network.watches import Record, Watch
 
 __all__ = ["LocalPod", "NetworkConfig", "NetworkError", "NodeNetwork"]
 

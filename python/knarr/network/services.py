@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import Any
 
+from knarr.kits.objects import Object
 from knarr.network.values import (
     CANONICAL_IPV4,
     Warn,
@@ -21,7 +21,6 @@ from knarr.network.values import (
     parse_protocol,
 )
 
-Object = dict[str, Any]
 Key = tuple[str, str]
 SERVICE_NAME = "kubernetes.io/service-name"
 HEADLESS_LABEL = "service.kubernetes.io/headless"

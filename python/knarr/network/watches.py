@@ -12,14 +12,14 @@ from http import HTTPStatus
 from knarr.client import Client, Informer, Resource
 from knarr.client.events import Event
 from knarr.client.informer import VersionSink
+from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.pacing import Alarm, Pacer, run_in_turns
-from knarr.network.services import Key, Object
+from knarr.network.services import Key
 from knarr.network.values import Warn
 
 log = logging.getLogger("knarr.network")
 
-NAMESPACES = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 REASON = "NetworkConfigIgnored"
 WARNINGS_PER_EVENT = 3
 REJECTED_SECONDS_MAX = 10.0

@@ -7,9 +7,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from knarr.client.errors import InputError
+from knarr.kits.objects import Object
 from knarr.pods import Placement, daemon_spec
-
-Object = dict[str, Any]
 
 _REPLICATED: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
 _WORKLOADS: Final = {

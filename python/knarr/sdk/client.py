@@ -29,6 +29,7 @@ from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.kubeconfig import Connection, connect
 from knarr.client.protocol import PatchBody, PatchType
 from knarr.client.remote import Session, open_session
+from knarr.client.resources import PODS
 from knarr.client.watch import changes, states
 from knarr.client.wire import Wire
 from knarr.sdk.kinds import Kinds, Target, selector
@@ -264,7 +265,7 @@ class Client(LogSearch):
         if target is None:
             if name:
                 raise InputError(f"the kind of {name!r} is missing")
-            return await diagnose_all(self._http, self._kinds.area(workloads.PODS, namespace))
+            return await diagnose_all(self._http, self._kinds.area(PODS, namespace))
         found = await self._kinds.target(target, name, namespace)
         return await diagnose(self._http, found.resource, found.name, found.namespace)
 
@@ -385,7 +386,7 @@ class Client(LogSearch):
             if not meta.get("name") and not meta.get("generateName"):
                 raise InputError(f"this {item.kind} has no metadata.name")
             area = self._kinds.namespace(resource, namespace or meta.get("namespace"))
-            if resource == workloads.PODS and any(each.metadata.name == area for each in prerequisites):
+            if resource == PODS and any(each.metadata.name == area for each in prerequisites):
                 await self._wait_for_account(item, area)
             results[index] = await write(item, Target(resource, area, meta.get("name") or ""))
             if _is_prerequisite(item) and not dry_run:
@@ -414,14 +415,14 @@ class Client(LogSearch):
     ) -> tuple[Target, Any, Any]:
         """The pod that a target stands for. For a workload or Service, also returns that object and the pod's."""
         found = await self._kinds.target(target, "", namespace, "pod")
-        if found.resource == workloads.PODS:
+        if found.resource == PODS:
             return found, None, None
         owner = await self._http.get(found.resource, found.name, found.namespace)
         labels = workloads.selector_of(owner)
         pods = await workloads.selected_pods(self._http, found.namespace, labels, order, _PREREQUISITE_SECONDS)
         if not pods:
             raise WaitTimeout(f"{found}: no pod within {_PREREQUISITE_SECONDS:g} s", owner)
-        return Target(workloads.PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
+        return Target(PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
 
     def logs(
         self,

@@ -25,12 +25,19 @@ from knarr.agent.pods.referenced_objects import volume_of
 from knarr.agent.runtime import Device
 from knarr.agent.volumes import Context, PodVolumes, Token
 from knarr.agent.volumes.csi import grpc_calls, manager, registry, statistics
-from knarr.agent.volumes.csi.expansion import CLAIMS, VOLUMES
-from knarr.agent.volumes.csi.manager import ATTACHMENTS, CsiManager
-from knarr.agent.volumes.csi.node_info import CSI_NODES, NODE_IDS, NODES, announce
-from knarr.agent.volumes.csi.volume import DRIVERS, SECRETS
+from knarr.agent.volumes.csi.manager import CsiManager
+from knarr.agent.volumes.csi.node_info import NODE_IDS, announce
 from knarr.client import ConnectionFailed, HttpClient, NotFound, load_kubeconfig
 from knarr.client.informer import Informer, ObjectSink
+from knarr.client.resources import (
+    CSI_DRIVERS,
+    CSI_NODES,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    SECRETS,
+    VOLUME_ATTACHMENTS,
+)
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.csi_names import attachment_name
 from polling import DEADLINE_SECONDS, until
@@ -101,18 +108,19 @@ class Node:
         await self.client.create(resource, {**body, **fields}, "default" if resource.namespaced else "")
 
     async def claim(self) -> dict[str, Any]:
-        return await self.client.get(CLAIMS, self.name, "default")
+        return await self.client.get(PERSISTENT_VOLUME_CLAIMS, self.name, "default")
 
     async def prepare(self, driver: dict[str, Any] | None = None, csi: Any = None, **spec: Any) -> None:
         """Start the driver, and bind the claim."""
         await self.start_driver()
-        await self.create(DRIVERS, spec={"attachRequired": False, **(driver or {})})
+        await self.create(CSI_DRIVERS, spec={"attachRequired": False, **(driver or {})})
         common = {"accessModes": ["ReadWriteOnce"], "storageClassName": "", "volumeMode": "Filesystem"}
         common |= {key: spec[key] for key in common.keys() & spec.keys()}
         source = {"driver": self.name, "volumeHandle": "h", **(csi or {})}
-        await self.create(VOLUMES, spec={**common, **spec, "capacity": {"storage": "1Gi"}, "csi": source})
+        await self.create(PERSISTENT_VOLUMES, spec={**common, **spec, "capacity": {"storage": "1Gi"}, "csi": source})
         await self.create(
-            CLAIMS, spec={**common, "volumeName": self.name, "resources": {"requests": {"storage": "1Gi"}}}
+            PERSISTENT_VOLUME_CLAIMS,
+            spec={**common, "volumeName": self.name, "resources": {"requests": {"storage": "1Gi"}}},
         )
 
         async def is_ready() -> bool:
@@ -271,9 +279,9 @@ async def test_a_volume_is_in_use_before_it_is_mounted_and_until_its_last_pod_is
     assert node.steps() == []
     name = attachment_name(node.name, "h", node.name)
     spec = {"attacher": node.name, "nodeName": node.name, "source": {"persistentVolumeName": node.name}}
-    await node.create(ATTACHMENTS, name, spec=spec)
+    await node.create(VOLUME_ATTACHMENTS, name, spec=spec)
     status = {"attached": True, "attachmentMetadata": {"lun": "1"}}
-    await node.client.patch(ATTACHMENTS, name, {"status": status}, subresource="status")
+    await node.client.patch(VOLUME_ATTACHMENTS, name, {"status": status}, subresource="status")
     status = {"volumesAttached": [{"name": unique, "devicePath": ""}]}
     await node.client.patch(NODES, node.name, {"status": status}, subresource="status")
     assert await setups == [{}, {}] and node.requests(STAGE)[0]["publish_context"] == {"lun": "1"}
@@ -395,10 +403,12 @@ async def test_expansion(node: Node, stage: Any, code: Any, capacity: str, stage
     pod = node.pod()
     assert await pod.setup() == {} and node.steps() == [PUBLISH]
     node.errors = {"NodeExpandVolume": code} if code else {}
-    await node.client.patch(VOLUMES, node.name, {"spec": {"capacity": {"storage": "2Gi"}}})
+    await node.client.patch(PERSISTENT_VOLUMES, node.name, {"spec": {"capacity": {"storage": "2Gi"}}})
     if stage:
         status = {"allocatedResources": {"storage": "2Gi"}, "allocatedResourceStatuses": {"storage": stage}}
-        await node.client.patch(CLAIMS, node.name, {"status": status}, "default", subresource="status")
+        await node.client.patch(
+            PERSISTENT_VOLUME_CLAIMS, node.name, {"status": status}, "default", subresource="status"
+        )
     await pod.setup()
     assert await pod.setup() == {}
     status = (await node.claim())["status"]
@@ -420,7 +430,7 @@ async def test_a_failing_expansion_ends_if_the_claim_requests_another_size(
         "allocatedResources": {"storage": allocated},
         "allocatedResourceStatuses": {"storage": "NodeResizePending"},
     }
-    await node.client.patch(CLAIMS, node.name, {"status": status}, "default", subresource="status")
+    await node.client.patch(PERSISTENT_VOLUME_CLAIMS, node.name, {"status": status}, "default", subresource="status")
     pod = node.pod()
     for expected in ("NodeResizeInProgress", stage):
         assert "NodeExpandVolume failed" in (await pod.setup())["v"]

@@ -19,7 +19,7 @@ from knarr.agent.pods import isolation, resize, step
 from knarr.agent.pods.admission import admit
 from knarr.agent.pods.container_start import ContainerStarter, StartFailed
 from knarr.agent.pods.env import Sources
-from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection, seconds
+from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection
 from knarr.agent.pods.podspec import NodeFacts, every_container
 from knarr.agent.pods.resources import container_limits, pod_limits
 from knarr.agent.pods.status import RESIZE, Host, is_own, pod_status
@@ -29,6 +29,7 @@ from knarr.agent.runtime.cri import container_config, sandbox_config
 from knarr.agent.runtime.hollow import HollowRuntime
 from knarr.agent.volumes import Context, PodVolumes, Token, unused
 from knarr.kits.text.quantity import quantity
+from knarr.kits.text.timestamps import seconds_or_zero
 
 from tests.kubelet.cases import all_cases
 from tests.kubelet.cases.base import HOST, IMAGES, NAMESPACE, NODE, NODE_IP, OBJECTS, POD_IP, RESOLV_CONF, SCRATCH, TIME
@@ -271,7 +272,7 @@ def test_cgroups_have_kubelets_values_also_after_a_resize():
 def observed_of(observation):
     """The runtime's records, and what else a worker would know: results of probes, messages and failed starts."""
     status = observation["pod"]["status"]
-    known, now = entries(status), int(seconds(TIME) * 1e9)
+    known, now = entries(status), int(seconds_or_zero(TIME) * 1e9)
     containers, probes = {}, {}
     for record in observation["runtime"]["containers"]:
         entry = known[record["name"]]
@@ -321,11 +322,11 @@ def test_the_runtimes_state_gives_kubelets_status_and_no_further_action():
         own = [each for each in before.get("conditions", ()) if is_own(each)]
         pod = resize.as_allocated(observation["pod"], resize.allocated(observation["pod"]))
         pod = pod | {"status": before | {"conditions": [*own, *foreign]}}
-        status = pod_status(pod, observed, Host((NODE_IP,)), seconds(TIME))
+        status = pod_status(pod, observed, Host((NODE_IP,)), seconds_or_zero(TIME))
         found += (
             f"{name}: {each}" for each in differences(name, "status", *map(comparable_status, (expected, status)))
         )
-        actions = step.step(pod | {"status": status}, observed, seconds(TIME)).actions
+        actions = step.step(pod | {"status": status}, observed, seconds_or_zero(TIME)).actions
         found += (
             f"{name}: {each}" for each in actions if not isinstance(each, step.RemoveContainer | step.RemoveSandbox)
         )

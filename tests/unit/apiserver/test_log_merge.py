@@ -11,10 +11,11 @@ from hypothesis import strategies as st
 from knarr.apiserver.log_search.cursor import Cursor
 from knarr.apiserver.log_search.merge import Merger, Tail
 from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, Mark, NodeDecoder, NodeError, Notice, time_of
-from knarr.logs.query import LogQuery, parse_time
+from knarr.kits.text.timestamps import parse_nanoseconds
+from knarr.logs.query import LogQuery
 from log_nodes import CAUGHT_UP, END, line
 
-START = parse_time("2026-01-31T10:00:00Z")
+START = parse_nanoseconds("2026-01-31T10:00:00Z")
 seconds = st.lists(st.integers(0, 20), max_size=30)
 
 
@@ -68,7 +69,7 @@ def test_a_cursor_delivers_each_line_once_across_any_cuts(written, cuts):
     for cut in [*cuts, 100]:
         since = cursor.resume().since or 0
         response = sorted(records[:stored], key=lambda record: record["time"]) + records[stored:]
-        response = [record for record in response if parse_time(record["time"]) >= since]
+        response = [record for record in response if parse_nanoseconds(record["time"]) >= since]
         delivered += [record["message"] for record in response[:cut] if cursor.is_new(record)]
         stored = max(stored, cut)
     assert sorted(delivered) == sorted(record["message"] for record in records)

@@ -29,7 +29,8 @@ from knarr.client.errors import (
 from knarr.client.impersonation import impersonating
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.log_search import LogNotice, PartialResult
-from knarr.logs.query import SEARCH_PATH, LogQuery, parse_time
+from knarr.kits.text.timestamps import parse_nanoseconds
+from knarr.logs.query import SEARCH_PATH, LogQuery
 from log_nodes import CAUGHT_UP, END, line, live, mock_cluster, stored
 from polling import eventually
 
@@ -190,7 +191,7 @@ async def test_the_node_gets_the_whole_query_and_the_line_has_all_fields(mocks):
         label_selector="a=b",
         grep="a+ &%41é",
         where=("ok=true", "n=5"),
-        until=parse_time("2200-01-01T00:00:00Z"),
+        until=parse_nanoseconds("2200-01-01T00:00:00Z"),
         limit=5,
     )
     assert (found.data, found.message, found.time) == (b"\xff", "\ufffd", datetime(2026, 1, 31, 10, 0, 1, tzinfo=UTC))

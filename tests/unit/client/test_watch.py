@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from knarr.client.errors import Expired
 from knarr.client.protocol import WatchEvent
+from knarr.client.resources import PODS
 from knarr.client.watch import states
-from knarr.client.workloads import PODS
 
 
 def pod(revision: int, uid: str = "first") -> dict[str, Any]:

@@ -17,6 +17,7 @@ from typing import Any
 from knarr._core import View
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import PODS
 from knarr.controllers.runtime.declare import (
     Controller,
     Outdated,
@@ -27,7 +28,6 @@ from knarr.controllers.runtime.declare import (
     subscribe,
     union,
 )
-from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
 

@@ -6,8 +6,8 @@ from datetime import timedelta
 from typing import Any
 
 from knarr.client.protocol import Object
+from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS, SERVICES
 from knarr.controllers import ip_addresses, service_cidrs
-from knarr.controllers.runtime.objects import IP_ADDRESSES, SERVICE_CIDRS, SERVICES
 from support import World
 
 

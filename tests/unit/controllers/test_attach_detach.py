@@ -7,9 +7,16 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from knarr.client.resources import (
+    CSI_DRIVERS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    PODS,
+    STORAGE_CLASSES,
+    VOLUME_ATTACHMENTS,
+)
 from knarr.controllers import attach_detach, persistentvolume_binder
-from knarr.controllers.attach_detach import ATTACHMENTS, DRIVERS
-from knarr.controllers.runtime.objects import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES
 
 from .support import World
 
@@ -22,9 +29,12 @@ def world(mode: str = "ReadWriteOnce", **volume_metadata: Any) -> World:
     for name in ("n1", "n2"):
         w.put(NODES, {"metadata": {"name": name}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}})
     spec = {"accessModes": [mode], "capacity": {"storage": "2Gi"}, "csi": {"driver": "d", "volumeHandle": "h"}}
-    w.put(VOLUMES, {"metadata": {"name": "pv", **volume_metadata}, "spec": spec})
+    w.put(PERSISTENT_VOLUMES, {"metadata": {"name": "pv", **volume_metadata}, "spec": spec})
     spec = {"accessModes": [mode], "resources": {"requests": {"storage": "1Gi"}}}
-    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "c"}, "spec": spec, "status": {"phase": "Pending"}})
+    w.put(
+        PERSISTENT_VOLUME_CLAIMS,
+        {"metadata": {"namespace": "a", "name": "c"}, "spec": spec, "status": {"phase": "Pending"}},
+    )
     return w
 
 
@@ -35,9 +45,9 @@ def run_pod(w: World, node: str, phase: str = "Pending") -> None:
 
 def attach(w: World) -> None:
     w.settle()
-    for each in w.of(ATTACHMENTS):
+    for each in w.of(VOLUME_ATTACHMENTS):
         metadata = {**each["metadata"], "finalizers": ["attacher"]}
-        w.put(ATTACHMENTS, {**each, "metadata": metadata, "status": {"attached": True}})
+        w.put(VOLUME_ATTACHMENTS, {**each, "metadata": metadata, "status": {"attached": True}})
     w.settle()
 
 
@@ -47,7 +57,9 @@ def change_node(w: World, spec: dict[str, Any] | None = None, **status: Any) -> 
 
 
 def attached_to(w: World) -> list[str]:
-    return sorted(each["spec"]["nodeName"] for each in w.of(ATTACHMENTS) if "deletionTimestamp" not in each["metadata"])
+    return sorted(
+        each["spec"]["nodeName"] for each in w.of(VOLUME_ATTACHMENTS) if "deletionTimestamp" not in each["metadata"]
+    )
 
 
 def listed(w: World) -> list[str]:
@@ -68,10 +80,10 @@ def test_a_node_lists_a_volume_once_the_attacher_has_attached_it() -> None:
     w = world()
     run_pod(w, "n1")
     w.settle()
-    [attachment] = w.of(ATTACHMENTS)
+    [attachment] = w.of(VOLUME_ATTACHMENTS)
     assert attachment["metadata"]["name"] == "csi-8e3bb36fda804646cae96ea9b03b4b77d9b692e45ea0ddda23cccc30a6b1c3fe"
     assert attachment["spec"] == {"attacher": "d", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}}
-    w.put(ATTACHMENTS, {**attachment, "status": {"attached": False, "attachError": {"message": "no slot"}}})
+    w.put(VOLUME_ATTACHMENTS, {**attachment, "status": {"attached": False, "attachError": {"message": "no slot"}}})
     w.settle()
     assert (
         listed(w) == [] and ("FailedAttachVolume", 'AttachVolume.Attach failed for volume "pv" : no slot') in w.events
@@ -85,7 +97,7 @@ def test_a_node_lists_a_volume_once_the_attacher_has_attached_it() -> None:
 
 def test_a_driver_can_do_without_attachments() -> None:
     w = world()
-    w.put(DRIVERS, {"metadata": {"name": "d"}, "spec": {"attachRequired": False}})
+    w.put(CSI_DRIVERS, {"metadata": {"name": "d"}, "spec": {"attachRequired": False}})
     run_pod(w, "n1")
     w.settle()
     assert attached_to(w) == []
@@ -95,7 +107,7 @@ def test_a_driver_can_do_without_attachments() -> None:
 @pytest.mark.parametrize(("mode", "count"), [("ReadWriteOnce", 1), ("ReadWriteOncePod", 1), ("ReadWriteMany", 2)])
 def test_only_a_shared_volume_is_attached_to_two_nodes(mode: str, count: int, view_is_behind: bool) -> None:
     w = world(mode)
-    w.stalled = {ATTACHMENTS} if view_is_behind else set()
+    w.stalled = {VOLUME_ATTACHMENTS} if view_is_behind else set()
     for node in ("n1", "n2"):
         run_pod(w, node)
     w.settle()
@@ -113,7 +125,7 @@ def test_a_volume_moves_only_after_it_is_unmounted_and_detached() -> None:
     change_node(w, volumesInUse=[])
     w.settle()
     assert w.step(CONTROLLER, "/n2").requeue_after and (listed(w), attached_to(w)) == ([], [])
-    w.remove(ATTACHMENTS, "", w.of(ATTACHMENTS)[0]["metadata"]["name"])
+    w.remove(VOLUME_ATTACHMENTS, "", w.of(VOLUME_ATTACHMENTS)[0]["metadata"]["name"])
     w.step(CONTROLLER, "/n2")
     assert attached_to(w) == ["n2"]
 
@@ -151,7 +163,7 @@ def test_a_node_that_is_out_of_service_gives_up_its_volumes_at_once() -> None:
 def test_attachments_of_others_stay() -> None:
     w = world()
     spec = {"attacher": "d", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}}
-    w.put(ATTACHMENTS, {"metadata": {"name": "manual"}, "spec": spec})
+    w.put(VOLUME_ATTACHMENTS, {"metadata": {"name": "manual"}, "spec": spec})
     w.settle()
     assert attached_to(w) == ["n1"]
 
@@ -159,27 +171,29 @@ def test_attachments_of_others_stay() -> None:
 def test_a_claim_keeps_its_capacity_until_its_file_system_has_grown() -> None:
     w = world(annotations={"volume.alpha.kubernetes.io/pre-resize-capacity": "1Gi"})
     w.settle()
-    [volume] = w.of(VOLUMES)
-    w.put(VOLUMES, {**volume, "spec": {**volume["spec"], "capacity": {"storage": "3Gi"}}})
+    [volume] = w.of(PERSISTENT_VOLUMES)
+    w.put(PERSISTENT_VOLUMES, {**volume, "spec": {**volume["spec"], "capacity": {"storage": "3Gi"}}})
     w.settle()
-    assert w.of(CLAIMS)[0]["status"]["capacity"] == {"storage": "1Gi"}
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["capacity"] == {"storage": "1Gi"}
 
 
 def test_a_released_csi_volume_is_left_to_its_provisioner() -> None:
     w = world()
     w.settle()
-    [volume] = w.of(VOLUMES)
-    w.put(VOLUMES, {**volume, "spec": {**volume["spec"], "persistentVolumeReclaimPolicy": "Delete"}})
-    w.remove(CLAIMS, "a", "c")
+    [volume] = w.of(PERSISTENT_VOLUMES)
+    w.put(PERSISTENT_VOLUMES, {**volume, "spec": {**volume["spec"], "persistentVolumeReclaimPolicy": "Delete"}})
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.settle()
-    assert w.of(VOLUMES)[0]["status"]["phase"] == "Released"
+    assert w.of(PERSISTENT_VOLUMES)[0]["status"]["phase"] == "Released"
 
 
 def test_a_claim_is_handed_to_the_provisioner_of_a_class_that_comes_later() -> None:
     w = world()
-    [claim] = w.of(CLAIMS)
-    w.put(CLAIMS, {**claim, "spec": {**claim["spec"], "storageClassName": "fast"}})
+    [claim] = w.of(PERSISTENT_VOLUME_CLAIMS)
+    w.put(PERSISTENT_VOLUME_CLAIMS, {**claim, "spec": {**claim["spec"], "storageClassName": "fast"}})
     w.settle()
     w.put(STORAGE_CLASSES, {"metadata": {"name": "fast"}, "provisioner": "d"})
     w.settle()
-    assert w.of(CLAIMS)[0]["metadata"]["annotations"]["volume.kubernetes.io/storage-provisioner"] == "d"
+    assert (
+        w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"]["volume.kubernetes.io/storage-provisioner"] == "d"
+    )

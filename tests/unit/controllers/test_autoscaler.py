@@ -10,11 +10,12 @@ from urllib.parse import unquote
 import pytest
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
+from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS
 from knarr.controllers import horizontal_pod_autoscaler
 from knarr.controllers._autoscaler.replicas import _duration
 from knarr.controllers.runtime.declare import Unanswered
-from knarr.controllers.runtime.objects import AUTOSCALERS, format_time
 from knarr.controllers.runtime.plan import Plan
+from knarr.kits.text.timestamps import format_time
 from support import START, World
 
 OLD = format_time(START - timedelta(hours=1))
@@ -64,7 +65,7 @@ def made(spec: Object | None = None, kind: str = "Deployment", group: str = "app
     w = World(horizontal_pod_autoscaler.CONTROLLER)
     target = {"kind": kind, "name": "web", "apiVersion": group}
     whole = {"scaleTargetRef": target, "minReplicas": 1, "maxReplicas": 20, "metrics": [CPU]} | (spec or {})
-    w.put(AUTOSCALERS, {"metadata": {"name": "h", "namespace": "n"}, "spec": whole})
+    w.put(HORIZONTAL_POD_AUTOSCALERS, {"metadata": {"name": "h", "namespace": "n"}, "spec": whole})
     return w
 
 
@@ -92,7 +93,7 @@ def look(w: World, target: Target, seconds: float = 15, name: str = "h") -> Plan
 
 
 def condition(w: World, kind: str) -> tuple[str, str, str]:
-    (found,) = [one for one in w.of(AUTOSCALERS)[0]["status"]["conditions"] if one["type"] == kind]
+    (found,) = [one for one in w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["status"]["conditions"] if one["type"] == kind]
     return found["status"], found["reason"], found["message"]
 
 
@@ -129,7 +130,7 @@ def test_a_rescaling_is_told_and_then_nothing_more_is_written() -> None:
         "the HPA controller was able to update the target scale to 4",
     )
     assert condition(w, "ScalingActive")[:2] == ("True", "ValidMetricFound")
-    status = w.of(AUTOSCALERS)[0]["status"]
+    status = w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["status"]
     assert (status["currentReplicas"], status["desiredReplicas"]) == (2, 4)
     assert status["currentMetrics"] == [
         {
@@ -211,7 +212,7 @@ def test_the_highest_of_several_metrics_counts() -> None:
     target = Target(3, "60m")
     look(w, target)
     assert target.replicas == 6
-    current = w.of(AUTOSCALERS)[0]["status"]["currentMetrics"][1]["containerResource"]
+    current = w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["status"]["currentMetrics"][1]["containerResource"]
     assert current == {"name": "memory", "container": "c", "current": {"averageValue": "50Mi"}}
 
 
@@ -280,9 +281,9 @@ def test_a_target_is_found_after_its_version_was_retired() -> None:
 
 def test_two_autoscalers_of_the_same_pods_do_nothing() -> None:
     w, target = made(), Target(2, "100m")
-    spec = w.of(AUTOSCALERS)[0]["spec"]
+    spec = w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["spec"]
     look(w, target)
-    w.put(AUTOSCALERS, {"metadata": {"name": "i", "namespace": "n"}, "spec": spec})
+    w.put(HORIZONTAL_POD_AUTOSCALERS, {"metadata": {"name": "i", "namespace": "n"}, "spec": spec})
     look(w, target, name="i")
     assert target.replicas == 4
     assert [event for event, _ in w.events][-2:] == ["AmbiguousSelector", "FailedComputeMetricsReplicas"]
@@ -391,7 +392,7 @@ def test_custom_and_external_metrics_set_the_replicas(
     look(w, target)
     assert target.replicas == replicas
     status = {key: value for key, value in source.items() if key != "target"} | {"current": current}
-    assert w.of(AUTOSCALERS)[0]["status"]["currentMetrics"] == [{"type": kind, kind.lower(): status}]
+    assert w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["status"]["currentMetrics"] == [{"type": kind, kind.lower(): status}]
 
 
 @pytest.mark.parametrize(("values", "why"), [([], "no metrics returned"), (["many"], "malformed response")])

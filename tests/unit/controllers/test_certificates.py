@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from knarr.client.protocol import Object
+from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers import certificate_signing
-from knarr.controllers.runtime.objects import SIGNING_REQUESTS
 from knarr.kits.crypto.certificates import general_names, make_key, pem_of_key
 from support import World
 
@@ -45,15 +45,15 @@ def asked(names: str, group: str, *hosts: str, other: x509.GeneralName | None = 
 
 def put(w: World, request: str, signer: str = CLIENT, usage: str = "client auth", **more: Any) -> Object:
     spec = {"request": request, "signerName": signer, "usages": [usage, "digital signature"], **more}
-    return w.put(SIGNING_REQUESTS, {"metadata": {"name": "r"}, "spec": spec})
+    return w.put(CERTIFICATE_SIGNING_REQUESTS, {"metadata": {"name": "r"}, "spec": spec})
 
 
 def decide(w: World, kind: str, value: str = "True") -> Object:
-    (found,) = w.of(SIGNING_REQUESTS)
+    (found,) = w.of(CERTIFICATE_SIGNING_REQUESTS)
     decided = {"type": kind, "status": value, "lastUpdateTime": w.now.strftime("%Y-%m-%dT%H:%M:%SZ")}
-    w.put(SIGNING_REQUESTS, found | {"status": {"conditions": [decided]}})
+    w.put(CERTIFICATE_SIGNING_REQUESTS, found | {"status": {"conditions": [decided]}})
     w.settle()
-    status: Object = w.of(SIGNING_REQUESTS)[0]["status"]
+    status: Object = w.of(CERTIFICATE_SIGNING_REQUESTS)[0]["status"]
     return status
 
 
@@ -103,7 +103,7 @@ def test_an_approved_request_stays_until_its_certificate_expires(signer: str, mi
     decide(w, "Approved")
     w.now += timedelta(minutes=minutes)
     w.step("certificatesigningrequest-signing", "/r")
-    assert bool(w.of(SIGNING_REQUESTS)) is kept
+    assert bool(w.of(CERTIFICATE_SIGNING_REQUESTS)) is kept
 
 
 def test_a_denied_request_is_not_signed() -> None:
@@ -165,7 +165,7 @@ def test_requests_go_in_time() -> None:
     w.now += timedelta(hours=1, seconds=1)
     w.look_again("certificatesigningrequest-signing", "/r")
     w.settle()
-    assert w.of(SIGNING_REQUESTS) == []
+    assert w.of(CERTIFICATE_SIGNING_REQUESTS) == []
 
 
 @pytest.mark.parametrize(
@@ -187,6 +187,6 @@ def test_a_kubelets_request_is_approved_if_its_sender_has_the_permission(
     w.allowed.add((sender, permission))
     put(w, asked(*subject), signer, username=sender)
     w.settle()
-    status = w.of(SIGNING_REQUESTS)[0].get("status", {})
+    status = w.of(CERTIFICATE_SIGNING_REQUESTS)[0].get("status", {})
     assert [each["reason"] for each in status.get("conditions", ())] == ["AutoApproved"] * approved
     assert ("certificate" in status) == approved

@@ -13,10 +13,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers import cronjob
 from knarr.controllers._cronjob.schedule import Schedule, due
-from knarr.controllers._job.pods import JOBS
-from knarr.controllers.cronjob import CRON_JOBS
 from support import START, World
 from test_job_failures import step_refusing
 

@@ -15,10 +15,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
+from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
 from knarr.controllers import daemonset
 from knarr.controllers._daemonset.nodes import GENERATION, REVISION, Choice, DaemonSet, Node
-from knarr.controllers.runtime.objects import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS, format_time
 from knarr.controllers.runtime.plan import Write
+from knarr.kits.text.timestamps import format_time
 from support import Refused, World, make_ready, settle
 
 LABELS = {"app": "logs"}

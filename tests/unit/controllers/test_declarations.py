@@ -6,9 +6,9 @@ from pathlib import Path
 
 import knarr.controllers
 import pytest
+from knarr.client.resources import PODS
 from knarr.controllers import NAMES, load
 from knarr.controllers.runtime.declare import union
-from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.rbac import roles, rules, table
 
 from .support import World

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment, replicaset
-from knarr.controllers.runtime.objects import DEPLOYMENTS, PODS, REPLICA_SETS
 from support import World, make_ready, settle
 
 

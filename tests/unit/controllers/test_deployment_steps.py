@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 from knarr.client.protocol import Object
+from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, MAXIMUM, REVISION
-from knarr.controllers.runtime.objects import DEPLOYMENTS, PODS, REPLICA_SETS, condition, controller_reference
+from knarr.controllers.runtime.objects import condition, controller_reference
 from support import World
 
 LABELS = {"app": "web"}

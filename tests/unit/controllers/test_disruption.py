@@ -12,17 +12,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import DEPLOYMENTS, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, STATEFUL_SETS
 from knarr.controllers import disruption
 from knarr.controllers.runtime.declare import Question
-from knarr.controllers.runtime.objects import (
-    BUDGETS,
-    DEPLOYMENTS,
-    PODS,
-    REPLICA_SETS,
-    STATEFUL_SETS,
-    controller_reference,
-    format_time,
-)
+from knarr.controllers.runtime.objects import controller_reference
+from knarr.kits.text.timestamps import format_time
 from support import World
 
 LABELS = {"app": "web"}
@@ -50,7 +44,10 @@ class ScaleWorld(World):
 
 
 def put_budget(w: World, **spec: Any) -> None:
-    w.put(BUDGETS, {"metadata": {"name": "b", "namespace": "n"}, "spec": {"selector": {"matchLabels": LABELS}} | spec})
+    w.put(
+        POD_DISRUPTION_BUDGETS,
+        {"metadata": {"name": "b", "namespace": "n"}, "spec": {"selector": {"matchLabels": LABELS}} | spec},
+    )
 
 
 def put_owner(w: World, resource: Resource, replicas: int, owner: Object | None = None) -> Object:
@@ -67,7 +64,7 @@ def put_pod(w: World, name: str, owner: Object | None = None, ready: bool = True
 
 
 def status(w: World) -> Object:
-    found: Object = w.of(BUDGETS)[0]["status"]
+    found: Object = w.of(POD_DISRUPTION_BUDGETS)[0]["status"]
     return found
 
 
@@ -210,7 +207,10 @@ def test_an_eviction_counts_until_the_pod_is_gone_or_it_is_late() -> None:
     assert status(w)["disruptionsAllowed"] == 2
     w.now += timedelta(seconds=5)
     promised = {"a": format_time(w.now), "gone": format_time(w.now)}
-    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptionsAllowed": 1, "disruptedPods": promised}})
+    w.put(
+        POD_DISRUPTION_BUDGETS,
+        w.of(POD_DISRUPTION_BUDGETS)[0] | {"status": status(w) | {"disruptionsAllowed": 1, "disruptedPods": promised}},
+    )
     w.settle()
     assert counts(w) == (3, 1, 2, 1) and status(w)["disruptedPods"].keys() == {"a"}
     plan = w.plan("disruption", "n/b")
@@ -226,7 +226,10 @@ def test_the_next_pod_of_a_name_is_not_the_one_that_was_evicted() -> None:
     put_pod(w, "db-0")
     put_budget(w, minAvailable=0)
     w.settle()
-    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}})
+    w.put(
+        POD_DISRUPTION_BUDGETS,
+        w.of(POD_DISRUPTION_BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}},
+    )
     w.remove(PODS, "n", "db-0")
     w.now += timedelta(seconds=1)
     put_pod(w, "db-0")
@@ -239,7 +242,10 @@ def test_a_pod_of_the_second_of_its_eviction_is_not_healthy_until_it_has_stayed(
     put_pod(w, "db-0")
     put_budget(w, minAvailable=0)
     w.settle()
-    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}})
+    w.put(
+        POD_DISRUPTION_BUDGETS,
+        w.of(POD_DISRUPTION_BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"db-0": format_time(w.now)}}},
+    )
     w.settle()
     assert counts(w) == (1, 0, 0, 0) and w.plan("disruption", "n/b").requeue_after < 11
     w.now += timedelta(seconds=11)
@@ -254,7 +260,10 @@ def test_an_evicted_pod_that_reaches_the_view_late_is_not_healthy() -> None:
     w.settle()
     created = format_time(w.now)
     w.now += timedelta(seconds=5)
-    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"late": format_time(w.now)}}})
+    w.put(
+        POD_DISRUPTION_BUDGETS,
+        w.of(POD_DISRUPTION_BUDGETS)[0] | {"status": status(w) | {"disruptedPods": {"late": format_time(w.now)}}},
+    )
     w.settle()
     assert status(w)["disruptedPods"] == {}
     put_pod(w, "late", creationTimestamp=created)
@@ -267,7 +276,7 @@ def test_a_pod_with_two_budgets_gets_a_warning(app: str, warned: bool) -> None:
     w = World(disruption.CONTROLLER)
     put_budget(w, minAvailable=1)
     spec = {"selector": {"matchLabels": {"app": app}}, "minAvailable": 1}
-    w.put(BUDGETS, {"metadata": {"name": "other", "namespace": "n"}, "spec": spec})
+    w.put(POD_DISRUPTION_BUDGETS, {"metadata": {"name": "other", "namespace": "n"}, "spec": spec})
     w.settle()
     put_pod(w, "a")
     w.settle()
@@ -279,7 +288,7 @@ def test_conditions_of_others_are_kept() -> None:
     w = World(disruption.CONTROLLER)
     put_budget(w, minAvailable=1)
     theirs = {"type": "Approved", "status": "True"}
-    w.put(BUDGETS, w.of(BUDGETS)[0] | {"status": {"conditions": [theirs]}})
+    w.put(POD_DISRUPTION_BUDGETS, w.of(POD_DISRUPTION_BUDGETS)[0] | {"status": {"conditions": [theirs]}})
     w.settle()
     assert [one["type"] for one in status(w)["conditions"]] == ["Approved", "DisruptionAllowed"]
 
@@ -290,7 +299,9 @@ def test_an_eviction_at_the_same_time_is_not_forgotten() -> None:
     put_pod(w, "a")
     put_budget(w, minAvailable=0)
     plan = w.plan("disruption", "n/b")
-    assert [write.revision for write in plan.writes] == [int(w.of(BUDGETS)[0]["metadata"]["resourceVersion"])]
+    assert [write.revision for write in plan.writes] == [
+        int(w.of(POD_DISRUPTION_BUDGETS)[0]["metadata"]["resourceVersion"])
+    ]
 
 
 @settings(max_examples=40, deadline=None)

@@ -14,10 +14,11 @@ from datetime import datetime
 
 import pytest
 from knarr.client.protocol import Object
+from knarr.client.resources import POD_DISRUPTION_BUDGETS, PODS, STATEFUL_SETS
 from knarr.controllers import disruption
 from knarr.controllers.runtime.declare import Views
-from knarr.controllers.runtime.objects import BUDGETS, PODS, STATEFUL_SETS, format_time
 from knarr.controllers.runtime.plan import Plan
+from knarr.kits.text.timestamps import format_time
 from lagging import Lagging
 from test_disruption import put_budget, put_owner, put_pod
 
@@ -63,7 +64,7 @@ class History:
 
     def evict(self) -> None:
         """The first half of an eviction, which uses one of the allowed disruptions."""
-        (budget,) = self.w.of(BUDGETS)
+        (budget,) = self.w.of(POD_DISRUPTION_BUDGETS)
         status = budget["status"]
         if status["observedGeneration"] < budget["metadata"]["generation"] or status["disruptionsAllowed"] <= 0:
             return
@@ -71,7 +72,7 @@ class History:
         name = self.rng.choice((ready[-1], self.rng.choice(ready)))  # often the newest, which a view may lack
         disrupted = status["disruptedPods"] | {name: format_time(self.w.now)}
         taken = {"disruptionsAllowed": status["disruptionsAllowed"] - 1, "disruptedPods": disrupted}
-        self.w.put(BUDGETS, budget | {"status": status | taken})
+        self.w.put(POD_DISRUPTION_BUDGETS, budget | {"status": status | taken})
         self.granted.append(name)
         self.evictions += 1
         if len(self.ready()) < REQUIRED:
@@ -94,11 +95,14 @@ class History:
             self.w.put(PODS, pod | {"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
 
     def edit(self) -> None:
-        (budget,) = self.w.of(BUDGETS)
-        self.w.put(BUDGETS, budget | {"spec": {"selector": budget["spec"]["selector"], **self.rng.choice(SPECS)}})
+        (budget,) = self.w.of(POD_DISRUPTION_BUDGETS)
+        self.w.put(
+            POD_DISRUPTION_BUDGETS,
+            budget | {"spec": {"selector": budget["spec"]["selector"], **self.rng.choice(SPECS)}},
+        )
 
     def stall(self) -> None:
-        self.w.stalled = set(self.rng.choice(((), (), (PODS,), (PODS,), (PODS,), (BUDGETS,))))
+        self.w.stalled = set(self.rng.choice(((), (), (PODS,), (PODS,), (PODS,), (POD_DISRUPTION_BUDGETS,))))
 
 
 def test_a_budget_is_never_overdrawn_and_is_whole_again_in_the_end() -> None:
@@ -115,7 +119,7 @@ def test_a_budget_is_never_overdrawn_and_is_whole_again_in_the_end() -> None:
         history.w.settle()
         history.w.advance(11)  # a replacement from the second of the eviction counts after ten seconds
         history.w.settle()
-        status = history.w.of(BUDGETS)[0]["status"]
+        status = history.w.of(POD_DISRUPTION_BUDGETS)[0]["status"]
         assert (status["disruptionsAllowed"], status["disruptedPods"]) == (REPLICAS - REQUIRED, {}), f"seed {seed}"
         evictions += history.evictions
     assert evictions > 5 * len(SEEDS)

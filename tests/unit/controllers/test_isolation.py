@@ -12,8 +12,8 @@ import pytest
 from clusters import eventually, free_port
 from knarr import Cluster
 from knarr.client.protocol import Resource
+from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime.declare import Controller, Meta, Views, Watch
-from knarr.controllers.runtime.objects import CONFIG_MAPS
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.sources import CatalogSources
 from knarr.controllers.runtime.wakes import Itself

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
+from knarr.client.resources import JOBS, PODS
 from knarr.controllers import job, job_orphans, ttl_after_finished
 from knarr.controllers._job import indexes
-from knarr.controllers._job.pods import FAILURES, INDEX, JOBS, TRACKING
-from knarr.controllers.runtime.objects import PODS
+from knarr.controllers._job.pods import FAILURES, INDEX, TRACKING
 from support import World
 
 KEY = "default/j"

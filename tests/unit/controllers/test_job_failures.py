@@ -10,9 +10,11 @@ from typing import Any
 import pytest
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
-from knarr.controllers._job.pods import FAILURES, IGNORED, INDEX, JOBS, TRACKING
-from knarr.controllers.runtime.objects import PODS, controller_reference, format_time
+from knarr.client.resources import JOBS, PODS
+from knarr.controllers._job.pods import FAILURES, IGNORED, INDEX, TRACKING
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Write
+from knarr.kits.text.timestamps import format_time
 from support import START, Refused, World
 from test_job import KEY, conditions, pods, run, spec, status, the_job, world
 

@@ -6,9 +6,9 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
+from knarr.client.resources import PODS, REPLICA_SETS
 from knarr.controllers import _replicas, replicaset
 from knarr.controllers.runtime.declare import Views
-from knarr.controllers.runtime.objects import PODS, REPLICA_SETS
 from knarr.controllers.runtime.plan import Plan, Write
 from lagging import Lagging, Written
 

@@ -12,6 +12,19 @@ from unittest.mock import patch
 import pytest
 from knarr._core import View
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import (
+    CONTROLLER_REVISIONS,
+    DAEMON_SETS,
+    DEPLOYMENTS,
+    HORIZONTAL_POD_AUTOSCALERS,
+    JOBS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PODS,
+    REPLICA_SETS,
+    SECRETS,
+    STATEFUL_SETS,
+)
 from knarr.controllers import (
     _pods,
     _revisions,
@@ -23,23 +36,9 @@ from knarr.controllers import (
 from knarr.controllers._cronjob.schedule import Schedule, due
 from knarr.controllers._deployment import rollout
 from knarr.controllers._discovery import find_resource
-from knarr.controllers._job.pods import JOBS
 from knarr.controllers._statefulset.claims import TEMPLATES_MAX
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Unanswered, Views
-from knarr.controllers.runtime.objects import (
-    AUTOSCALERS,
-    CLAIMS,
-    CONTROLLER_REVISIONS,
-    DAEMON_SETS,
-    DEPLOYMENTS,
-    NODES,
-    PODS,
-    REPLICA_SETS,
-    SECRETS,
-    STATEFUL_SETS,
-    condition,
-    controller_reference,
-)
+from knarr.controllers.runtime.objects import condition, controller_reference
 from support import START, World
 
 LABELS = {"app": "w"}
@@ -79,9 +78,9 @@ def test_claims_count_towards_the_size_of_a_plan(pods_exist: bool, monkeypatch: 
         metadata = {"namespace": "n", "name": f"w-{number}", "labels": LABELS}
         w.put(PODS, {"metadata": metadata, "status": {"phase": "Pending"}})
     w.step("statefulset", "n/w")
-    assert len(w.of(CLAIMS)) == 8
+    assert len(w.of(PERSISTENT_VOLUME_CLAIMS)) == 8
     w.settle()
-    assert (len(w.of(PODS)), len(w.of(CLAIMS))) == (5, 20)
+    assert (len(w.of(PODS)), len(w.of(PERSISTENT_VOLUME_CLAIMS))) == (5, 20)
 
 
 @pytest.mark.parametrize(("templates", "labels"), [(TEMPLATES_MAX + 1, 1), (TEMPLATES_MAX, 4000)])
@@ -97,10 +96,10 @@ def test_an_autoscaler_with_too_many_metrics_measures_none() -> None:
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "w"}
     metrics = [{"type": "External"}] * (horizontal_pod_autoscaler.METRICS_MAX + 1)
     spec = {"scaleTargetRef": target, "maxReplicas": 2, "metrics": metrics}
-    w.put(AUTOSCALERS, {"metadata": {"namespace": "n", "name": "w"}, "spec": spec})
+    w.put(HORIZONTAL_POD_AUTOSCALERS, {"metadata": {"namespace": "n", "name": "w"}, "spec": spec})
     with patch.object(w, "respond", side_effect=[{"spec": {"replicas": 1}, "status": {"selector": "app=w"}}]):
         w.settle()
-    active = condition(w.of(AUTOSCALERS)[0]["status"]["conditions"], "ScalingActive") or {}
+    active = condition(w.of(HORIZONTAL_POD_AUTOSCALERS)[0]["status"]["conditions"], "ScalingActive") or {}
     assert (active["status"], active["reason"]) == ("False", "TooManyMetrics")
 
 

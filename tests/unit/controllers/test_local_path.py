@@ -6,9 +6,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers import local_path, pv_protection
 from knarr.controllers._storage.rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
-from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES
 
 from .support import World
 from .test_storage import CHOSEN, change, claim, state, volume, world
@@ -34,7 +34,7 @@ def not_yet_bound() -> tuple[World, str]:
 
 
 def delete_volume_then_claim(w: World) -> None:
-    for resource in (VOLUMES, CLAIMS):
+    for resource in (PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS):
         w.end(w.of(resource)[0], resource)
         w.settle()
 
@@ -43,19 +43,19 @@ def delete_volume_then_claim(w: World) -> None:
 def test_the_folder_is_removed_if_the_volume_is_deleted_before_its_claim(is_from_earlier_release: bool) -> None:
     w, name = provisioned()
     if is_from_earlier_release:
-        change(w, VOLUMES, name, metadata={"finalizers": [pv_protection.FINALIZER]})
+        change(w, PERSISTENT_VOLUMES, name, metadata={"finalizers": [pv_protection.FINALIZER]})
         w.settle()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
     w.settle()
     assert state(w)["c"] == ("Bound", name) and not w.asked
-    w.end(w.of(CLAIMS)[0], CLAIMS)
+    w.end(w.of(PERSISTENT_VOLUME_CLAIMS)[0], PERSISTENT_VOLUME_CLAIMS)
     w.settle()
     assert state(w) == {} and w.asked == [f"nodes/n1/proxy/volumes/{name}/remove"]
 
 
 def test_a_volume_that_was_deleted_before_the_upgrade_keeps_its_folder() -> None:
     w, name = provisioned()
-    change(w, VOLUMES, name, metadata={"finalizers": [pv_protection.FINALIZER]})
+    change(w, PERSISTENT_VOLUMES, name, metadata={"finalizers": [pv_protection.FINALIZER]})
     delete_volume_then_claim(w)
     assert state(w) == {} and not w.asked
 
@@ -63,35 +63,35 @@ def test_a_volume_that_was_deleted_before_the_upgrade_keeps_its_folder() -> None
 @pytest.mark.parametrize("spec", [RETAIN, {"local": {"path": "/elsewhere"}}])
 def test_a_volume_whose_folder_is_kept_can_be_deleted(spec: dict[str, Any]) -> None:
     w, name = provisioned()
-    change(w, VOLUMES, name, spec=spec)
+    change(w, PERSISTENT_VOLUMES, name, spec=spec)
     delete_volume_then_claim(w)
     assert state(w) == {} and not w.asked
 
 
 def test_a_deleted_volume_stays_while_its_folder_cannot_be_removed_until_it_is_retained() -> None:
     w, name = provisioned()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
-    w.remove(CLAIMS, "a", "c")
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.step("persistentvolume-binder", "a/c")
     w.step("persistentvolume-protection", f"/{name}")
     failures = iter([False, False, False, True])  # two checks, the mark on the Node, then the removal
     w.step("local-path", f"/{name}", fails=lambda: next(failures))
     assert state(w) == {name: ("Released", "c")}
-    change(w, VOLUMES, name, spec=RETAIN)
+    change(w, PERSISTENT_VOLUMES, name, spec=RETAIN)
     w.settle()
     assert state(w) == {} and not w.asked
 
 
 def test_a_removal_that_waits_for_its_node_is_withdrawn_when_the_volume_is_retained() -> None:
     w, name = provisioned()
-    w.remove(CLAIMS, "a", "c")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.step("persistentvolume-binder", "a/c")
     for write in w.plan("local-path", f"/{name}").writes:
         if write.group <= 1:  # all before the request to the node
             w.write(write)
     assert f"released.knarr.dev/{name}" in w.of(NODES)[0]["metadata"]["annotations"]
     w.told()
-    change(w, VOLUMES, name, spec=RETAIN)
+    change(w, PERSISTENT_VOLUMES, name, spec=RETAIN)
     for controller, key in w.told():
         if key != f"/{name}":  # which is busy
             w.step(controller, key)
@@ -100,36 +100,36 @@ def test_a_removal_that_waits_for_its_node_is_withdrawn_when_the_volume_is_retai
 
 def test_a_volume_that_was_freed_is_deleted_without_its_folder() -> None:
     w, name = provisioned()
-    w.remove(CLAIMS, "a", "c")
-    change(w, VOLUMES, name, spec={"claimRef": None})
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
+    change(w, PERSISTENT_VOLUMES, name, spec={"claimRef": None})
     w.settle()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
     w.settle()
     assert state(w) == {} and not w.asked
 
 
 def test_a_volume_that_is_deleted_before_it_is_bound_is_created_again() -> None:
     w, name = not_yet_bound()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
     w.settle()
-    assert state(w)["c"] == ("Bound", name) and "deletionTimestamp" not in w.of(VOLUMES)[0]["metadata"]
+    assert state(w)["c"] == ("Bound", name) and "deletionTimestamp" not in w.of(PERSISTENT_VOLUMES)[0]["metadata"]
 
 
 def test_a_new_volume_is_deleted_if_its_claim_has_taken_another() -> None:
     w, _ = not_yet_bound()
     volume(w, "other", cls="local-path")
-    change(w, CLAIMS, "c", spec={"volumeName": "other"})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"volumeName": "other"})
     w.settle()
     assert state(w) == {"c": ("Bound", "other"), "other": ("Bound", "c")}
 
 
 def test_a_used_volume_that_is_pointed_at_a_claim_with_another_volume_keeps_its_folder() -> None:
     w, name = provisioned()
-    change(w, VOLUMES, name, spec=RETAIN)
-    w.remove(CLAIMS, "a", "c")
+    change(w, PERSISTENT_VOLUMES, name, spec=RETAIN)
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     uid = claim(w, "c", **CHOSEN)["metadata"]["uid"]
     w.settle()
-    change(w, VOLUMES, name, spec={"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"uid": uid}})
+    change(w, PERSISTENT_VOLUMES, name, spec={"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"uid": uid}})
     w.settle()
     assert state(w)[name] == ("Released", "c") and not w.asked
 
@@ -142,10 +142,10 @@ def test_a_chosen_node_that_is_gone_is_withdrawn(existed: bool) -> None:
     claim(w, "c", **{SELECTED_NODE: "n2"})
     w.settle()
     if existed:
-        assert SELECTED_NODE in w.of(CLAIMS)[0]["metadata"]["annotations"]
+        assert SELECTED_NODE in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"]
         w.remove(NODES, "", "n2")
         w.settle()
-    assert SELECTED_NODE not in w.of(CLAIMS)[0]["metadata"]["annotations"]
+    assert SELECTED_NODE not in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"]
     assert any(reason == "ProvisioningFailed" and 'node "n2" not found' in text for reason, text in w.events)
 
 
@@ -168,7 +168,7 @@ def test_a_class_that_comes_later_is_served_only_if_it_is_ours(annotation: str, 
     w.settle()
     w.put(STORAGE_CLASSES, {"metadata": {"name": "local-path"}, "provisioner": provisioner})
     w.settle()
-    assert len(w.of(VOLUMES)) == count
+    assert len(w.of(PERSISTENT_VOLUMES)) == count
 
 
 def test_a_class_that_does_not_wait_for_a_pod_is_reported() -> None:
@@ -181,13 +181,13 @@ def test_a_class_that_does_not_wait_for_a_pod_is_reported() -> None:
 
 def test_a_retained_volume_grows_with_its_next_claim() -> None:
     w, name = provisioned()
-    w.remove(CLAIMS, "a", "c")
-    change(w, VOLUMES, name, spec={"claimRef": {"uid": None}})
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
+    change(w, PERSISTENT_VOLUMES, name, spec={"claimRef": {"uid": None}})
     claim(w, "c")
     w.settle()
-    change(w, CLAIMS, "c", spec=LARGER)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=LARGER)
     w.settle()
-    assert w.of(CLAIMS)[0]["status"]["capacity"] == {"storage": "3Gi"}
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["capacity"] == {"storage": "3Gi"}
 
 
 def test_a_volume_that_somebody_else_made_does_not_grow() -> None:
@@ -195,6 +195,6 @@ def test_a_volume_that_somebody_else_made_does_not_grow() -> None:
     volume(w, "v", claimRef={"namespace": "a", "name": "c"})
     claim(w, "c", **{PROVISIONER: local_path.NAME})
     w.settle()
-    change(w, CLAIMS, "c", spec=LARGER)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=LARGER)
     w.settle()
-    assert w.of(VOLUMES)[0]["spec"]["capacity"] == {"storage": "1Gi"}
+    assert w.of(PERSISTENT_VOLUMES)[0]["spec"]["capacity"] == {"storage": "1Gi"}

@@ -17,9 +17,10 @@ from knarr import Cluster
 from knarr.apiserver.local import Local
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import NODES, PODS
 from knarr.controllers import load
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Question
-from knarr.controllers.runtime.objects import NODES, PODS, format_time
+from knarr.kits.text.timestamps import format_time
 from odd_values import RESOURCES, SEEDS, odd_objects, stored
 from support import START, World, settle
 from test_certificates import CLIENT, asked, authority

@@ -12,6 +12,19 @@ import pytest
 from knarr._core import Ownership, View
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
+from knarr.client.resources import (
+    CLUSTER_ROLES,
+    CONFIG_MAPS,
+    ENDPOINT_SLICES,
+    ENDPOINTS,
+    LEASES,
+    NAMESPACES,
+    NODES,
+    PODS,
+    REPLICA_SETS,
+    SERVICE_ACCOUNTS,
+    SERVICES,
+)
 from knarr.controllers import (
     clusterrole_aggregation,
     endpoints,
@@ -25,19 +38,6 @@ from knarr.controllers import (
     serviceaccount,
 )
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Views
-from knarr.controllers.runtime.objects import (
-    CLUSTER_ROLES,
-    CONFIG_MAPS,
-    ENDPOINT_SLICES,
-    ENDPOINTS,
-    LEASES,
-    NAMESPACES,
-    NODES,
-    PODS,
-    REPLICA_SETS,
-    SERVICE_ACCOUNTS,
-    SERVICES,
-)
 from knarr.controllers.runtime.plan import Plan
 from support import World
 

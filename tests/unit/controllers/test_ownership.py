@@ -5,17 +5,9 @@ from __future__ import annotations
 
 import pytest
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PODS, REPLICA_SETS, STATEFUL_SETS
 from knarr.controllers import load
-from knarr.controllers._job.pods import JOBS
-from knarr.controllers.runtime.objects import (
-    DAEMON_SETS,
-    DEPLOYMENTS,
-    NODES,
-    PODS,
-    REPLICA_SETS,
-    STATEFUL_SETS,
-    controller_reference,
-)
+from knarr.controllers.runtime.objects import controller_reference
 from support import World, settle
 
 LABELS = {"app": "web"}

@@ -15,8 +15,9 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object
+from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment, replicaset
-from knarr.controllers.runtime.objects import DEPLOYMENTS, PODS, REPLICA_SETS, format_time
+from knarr.kits.text.timestamps import format_time
 from lagging import Lagging, Written
 
 LABELS = {"app": "web"}

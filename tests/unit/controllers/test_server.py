@@ -17,25 +17,25 @@ from pathlib import Path
 import pytest
 from knarr import Cluster
 from knarr.client import AlreadyExists, Conflict, HttpClient, NotFound, Object, Resource, load_kubeconfig
-from knarr.controllers import load
-from knarr.controllers.runtime.main import RunConfig, serve
-from knarr.controllers.runtime.objects import (
-    BUDGETS,
+from knarr.client.resources import (
     CLUSTER_ROLES,
     CONFIG_MAPS,
-    DEFINITIONS,
+    CUSTOM_RESOURCE_DEFINITIONS,
     DEPLOYMENTS,
     ENDPOINT_SLICES,
     ENDPOINTS,
     NAMESPACES,
     NODES,
+    POD_DISRUPTION_BUDGETS,
     PODS,
     REPLICA_SETS,
     REPLICATION_CONTROLLERS,
     SERVICE_ACCOUNTS,
     SERVICES,
-    controller_reference,
 )
+from knarr.controllers import load
+from knarr.controllers.runtime.main import RunConfig, serve
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.rbac import roles
 from polling import until
 
@@ -295,7 +295,7 @@ async def test_a_custom_controllers_pod_is_counted_and_loses_a_stale_condition(s
         }
         names = {"plural": "herds", "kind": "Herd"}
         spec: Object = {"group": herds.group, "scope": "Namespaced", "names": names, "versions": [version]}
-        await client.create(DEFINITIONS, {"metadata": {"name": herds.group_resource}, "spec": spec})
+        await client.create(CUSTOM_RESOURCE_DEFINITIONS, {"metadata": {"name": herds.group_resource}, "spec": spec})
         await until(lambda: exists(lambda: client.list(herds, namespace)))
         await until(lambda: exists(lambda: client.get(SERVICE_ACCOUNTS, "default", namespace)))
         herd = {"apiVersion": herds.api_version, "kind": "Herd", "metadata": {"name": "h"}, "spec": {"replicas": 3}}
@@ -310,10 +310,10 @@ async def test_a_custom_controllers_pod_is_counted_and_loses_a_stale_condition(s
         }
         await client.patch(PODS, "p", {"status": {"conditions": [old]}}, namespace, subresource="status")
         budget = {"metadata": {"name": "b"}, "spec": {"maxUnavailable": 1, "selector": {}}}
-        await client.create(BUDGETS, budget, namespace)
+        await client.create(POD_DISRUPTION_BUDGETS, budget, namespace)
 
         async def counted() -> bool:
-            return bool((await client.get(BUDGETS, "b", namespace))["status"]["expectedPods"] == 3)
+            return bool((await client.get(POD_DISRUPTION_BUDGETS, "b", namespace))["status"]["expectedPods"] == 3)
 
         async def reset() -> bool:
             (target,) = (await client.get(PODS, "p", namespace))["status"]["conditions"]

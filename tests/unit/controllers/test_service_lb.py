@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, SERVICES
+from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers.service_lb import CONTROLLER
 
 from .support import World

@@ -15,20 +15,20 @@ import pytest
 import test_daemonset
 import test_statefulset
 from knarr.client.protocol import Object
+from knarr.client.resources import (
+    CONTROLLER_REVISIONS,
+    DAEMON_SETS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PODS,
+    STATEFUL_SETS,
+)
 from knarr.controllers import daemonset, statefulset
 from knarr.controllers._daemonset import rollout
 from knarr.controllers._statefulset import claims
 from knarr.controllers.runtime.declare import Controller, Views
-from knarr.controllers.runtime.objects import (
-    CLAIMS,
-    CONTROLLER_REVISIONS,
-    DAEMON_SETS,
-    NODES,
-    PODS,
-    STATEFUL_SETS,
-    format_time,
-)
 from knarr.controllers.runtime.plan import Plan, Write
+from knarr.kits.text.timestamps import format_time
 from lagging import Lagging, Written
 
 SEEDS = range(40)
@@ -122,9 +122,9 @@ class StatefulHistory(History):
         """With a garbage collector for claims."""
         super().others_act(chance)
         alive = {item["metadata"]["uid"] for item in self.objects.values()}
-        for claim in self.of(CLAIMS):
+        for claim in self.of(PERSISTENT_VOLUME_CLAIMS):
             if owners(claim) and not alive & {owner["uid"] for owner in owners(claim)} and self.rng.random() < chance:
-                self.remove(CLAIMS, "n", claim["metadata"]["name"])
+                self.remove(PERSISTENT_VOLUME_CLAIMS, "n", claim["metadata"]["name"])
 
     def verify(self, written: Written) -> None:
         write, spec = written.write, self.decided_on["spec"]
@@ -134,9 +134,9 @@ class StatefulHistory(History):
             [pod["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] for pod in pods],
         ):
             assert len(set(identities)) == len(identities), "two pods of one identity"
-        assert (write.verb, write.resource) != ("delete", CLAIMS)
-        before = {claim["metadata"]["name"]: owners(claim) for claim in written.before(CLAIMS)}
-        for claim in self.of(CLAIMS):
+        assert (write.verb, write.resource) != ("delete", PERSISTENT_VOLUME_CLAIMS)
+        before = {claim["metadata"]["name"]: owners(claim) for claim in written.before(PERSISTENT_VOLUME_CLAIMS)}
+        for claim in self.of(PERSISTENT_VOLUME_CLAIMS):
             for owner in owners(claim):
                 if claim["metadata"]["name"] not in before:  # it is new and empty
                     assert deletes(written.seen(STATEFUL_SETS)[0]["spec"], owner["kind"], ordinal(claim))
@@ -153,7 +153,7 @@ class StatefulHistory(History):
         while self._running:
             self.run(1)
         (found,) = self.of(STATEFUL_SETS)
-        for resource in (PODS, CLAIMS, CONTROLLER_REVISIONS):
+        for resource in (PODS, PERSISTENT_VOLUME_CLAIMS, CONTROLLER_REVISIONS):
             for item in self.of(resource):
                 others = [owner for owner in owners(item) if owner["kind"] != "StatefulSet"]
                 self.put(resource, item | {"metadata": item["metadata"] | {"ownerReferences": others}})
@@ -191,7 +191,7 @@ def stateful_history(seed: int, controller: Controller = statefulset.CONTROLLER)
     w.come_to_rest()
     first = spec["ordinals"]["start"]
     assert test_statefulset.images(w) == {f"db-{number}": image for number in range(first, first + replicas)}
-    for claim in w.of(CLAIMS):
+    for claim in w.of(PERSISTENT_VOLUME_CLAIMS):
         for owner in owners(claim):
             assert deletes(w.of(STATEFUL_SETS)[0]["spec"], owner["kind"], ordinal(claim)), "an owner is left"
 

@@ -11,10 +11,10 @@ from typing import Any, cast
 
 import pytest
 from knarr._core import View
+from knarr.client.resources import PODS
 from knarr.controllers import load
 from knarr.controllers.runtime.declare import META_PATHS, Controller, Views
 from knarr.controllers.runtime.metrics import Metrics
-from knarr.controllers.runtime.objects import PODS
 from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.runner import Runner

@@ -7,8 +7,9 @@ from datetime import timedelta
 
 import pytest
 from knarr.client.protocol import Object
+from knarr.client.resources import PODS
 from knarr.controllers import stale_disruption
-from knarr.controllers.runtime.objects import PODS, format_time
+from knarr.kits.text.timestamps import format_time
 from support import START, World
 
 TARGET = {

@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
 from knarr.controllers import _revisions, statefulset
-from knarr.controllers.runtime.objects import CLAIMS, CONTROLLER_REVISIONS, PODS, STATEFUL_SETS
 from support import World, make_ready, settle
 
 LABELS = {"app": "db"}
@@ -294,14 +294,14 @@ def kept(deleted: str, scaled: str) -> Object:
 def test_each_pod_has_its_claims() -> None:
     w = world(2, **kept("Retain", "Retain"))
     settle(w)
-    claims = {claim["metadata"]["name"]: claim for claim in w.of(CLAIMS)}
+    claims = {claim["metadata"]["name"]: claim for claim in w.of(PERSISTENT_VOLUME_CLAIMS)}
     assert sorted(claims) == ["data-db-0", "data-db-1"]
     assert claims["data-db-0"]["metadata"]["labels"] == {"a": "b"} | LABELS
     assert "ownerReferences" not in claims["data-db-0"]["metadata"]
     assert pod(w, "db-1")["spec"]["volumes"] == [{"name": "data", "persistentVolumeClaim": {"claimName": "data-db-1"}}]
     change(w, 0, **kept("Retain", "Retain"))
     settle(w)
-    assert names(w) == [] and len(w.of(CLAIMS)) == 2, "volumes outlive their pods"
+    assert names(w) == [] and len(w.of(PERSISTENT_VOLUME_CLAIMS)) == 2, "volumes outlive their pods"
 
 
 @pytest.mark.parametrize(
@@ -321,7 +321,7 @@ def test_who_owns_a_claim_says_when_it_goes(deleted: str, scaled: str, owners: d
     settle(w)
     found = {
         claim["metadata"]["name"]: [owner["kind"] for owner in claim["metadata"].get("ownerReferences", [])]
-        for claim in w.of(CLAIMS)
+        for claim in w.of(PERSISTENT_VOLUME_CLAIMS)
     }
     assert found == owners
 
@@ -334,10 +334,10 @@ def test_no_pod_takes_a_claim_that_is_about_to_go() -> None:
     change(w, 2, **kept("Retain", "Delete"))
     w.settle()
     assert names(w) == ["db-0"] and w.plan("statefulset", "n/db").requeue_after == 1.0
-    w.remove(CLAIMS, "n", "data-db-1")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "n", "data-db-1")
     w.step("statefulset", "n/db")
     settle(w)
-    assert names(w) == ["db-0", "db-1"] and len(w.of(CLAIMS)) == 2
+    assert names(w) == ["db-0", "db-1"] and len(w.of(PERSISTENT_VOLUME_CLAIMS)) == 2
 
 
 @settings(max_examples=60, deadline=None)

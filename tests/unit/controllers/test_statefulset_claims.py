@@ -7,8 +7,8 @@ from datetime import timedelta
 
 import pytest
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers import statefulset
-from knarr.controllers.runtime.objects import CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers.runtime.plan import Write
 from support import Refused, World, settle
 from test_statefulset import CLAIM, body, change, kept, names, pod, world
@@ -19,13 +19,13 @@ RETAIN = kept("Retain", "Retain")
 
 def owners(w: World) -> list[list[str]]:
     """The kinds of each claim's owners, by ordinal."""
-    claims = sorted(w.of(CLAIMS), key=lambda claim: claim["metadata"]["name"])
+    claims = sorted(w.of(PERSISTENT_VOLUME_CLAIMS), key=lambda claim: claim["metadata"]["name"])
     return [[owner["kind"] for owner in claim["metadata"].get("ownerReferences", [])] for claim in claims]
 
 
 def set_metadata(w: World, name: str, **metadata: object) -> None:
-    claim = w.objects[CLAIMS, "n", name]
-    w.put(CLAIMS, claim | {"metadata": claim["metadata"] | metadata})
+    claim = w.objects[PERSISTENT_VOLUME_CLAIMS, "n", name]
+    w.put(PERSISTENT_VOLUME_CLAIMS, claim | {"metadata": claim["metadata"] | metadata})
 
 
 def set_status(w: World, name: str, **status: object) -> None:
@@ -47,27 +47,27 @@ def test_the_deleted_claim_of_a_pending_pod_is_created_again() -> None:
     w.settle()
     set_status(w, "db-0", phase="Pending")
     w.settle()
-    w.remove(CLAIMS, "n", "data-db-0")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "n", "data-db-0")
     w.settle()
-    assert len(w.of(CLAIMS)) == 1
+    assert len(w.of(PERSISTENT_VOLUME_CLAIMS)) == 1
 
 
 def test_a_claim_without_labels_is_created_again_when_the_scheduler_misses_it() -> None:
     w = world(1, **RETAIN)
-    w.put(CLAIMS, {"metadata": {"name": "data-db-0", "namespace": "n"}})
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": {"name": "data-db-0", "namespace": "n"}})
     w.settle()
     for message in ("pod has unbound claims", 'persistentvolumeclaim "data-db-0" not found'):
         set_status(w, "db-0", phase="Pending", conditions=[{"type": "PodScheduled", "message": message}])
         w.settle()
-        assert len(w.of(CLAIMS)) == 1
-        w.remove(CLAIMS, "n", "data-db-0")
+        assert len(w.of(PERSISTENT_VOLUME_CLAIMS)) == 1
+        w.remove(PERSISTENT_VOLUME_CLAIMS, "n", "data-db-0")
         w.settle()
 
 
 def test_a_claim_that_is_being_deleted_is_reported_ever_more_rarely() -> None:
     w = world(1, **RETAIN)
     meta = {"name": "data-db-0", "namespace": "n", "deletionTimestamp": "2026-01-01T00:00:00Z"}
-    w.put(CLAIMS, {"metadata": meta})
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": meta})
     w.now += timedelta(seconds=8)
     plan = w.step("statefulset", "n/db")
     assert names(w) == [] and plan.requeue_after == pytest.approx(8, abs=0.1)
@@ -80,7 +80,7 @@ def test_no_pod_takes_the_claim_of_a_former_owner(version: str, kind: str, name:
     """The garbage collector deletes it, whatever the policy says now."""
     w = world(1, **RETAIN)
     former = {"apiVersion": version, "kind": kind, "name": name, "uid": "former", "controller": True}
-    w.put(CLAIMS, {"metadata": {"name": "data-db-0", "namespace": "n", "ownerReferences": [former]}})
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": {"name": "data-db-0", "namespace": "n", "ownerReferences": [former]}})
     w.settle()
     assert names(w) == [] and owners(w) == [[kind]]
 
@@ -89,7 +89,9 @@ class Quota(World):
     """Has room for two claims, of which the first and the third ordinal were the fastest."""
 
     def write(self, write: Write) -> Object:
-        if (write.verb, write.resource) == ("create", CLAIMS) and write.body["metadata"]["name"][-1] not in "02":
+        if (write.verb, write.resource) == ("create", PERSISTENT_VOLUME_CLAIMS) and write.body["metadata"]["name"][
+            -1
+        ] not in "02":
             raise Refused("quota exceeded")
         return super().write(write)
 
@@ -122,11 +124,11 @@ def test_a_new_claim_has_its_owners_from_the_start(deleted: str, controller: boo
 def test_a_claim_gets_no_second_controller(controller: bool, wanted: list[str]) -> None:
     w = world(1, **kept("Delete", "Retain"))
     settle(w)
-    (ours,) = w.of(CLAIMS)[0]["metadata"]["ownerReferences"]
+    (ours,) = w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["ownerReferences"]
     set_metadata(w, "data-db-0", ownerReferences=[OPERATOR | {"controller": controller}, ours | {"controller": False}])
     w.settle()
     assert owners(w) == [wanted]
-    assert w.of(CLAIMS)[0]["metadata"]["ownerReferences"][-1]["controller"]
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["ownerReferences"][-1]["controller"]
     assert ("ConflictingController" in dict(w.events)) == controller
 
 

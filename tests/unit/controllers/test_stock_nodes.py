@@ -7,9 +7,9 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from knarr.client.resources import CONFIG_MAPS, ENDPOINT_SLICES, NODES, SECRETS, SERVICES
 from knarr.codec import yaml_load_all
 from knarr.controllers import bootstrap_signer, dns_endpoints
-from knarr.controllers.runtime.objects import CONFIG_MAPS, ENDPOINT_SLICES, NODES, SECRETS, SERVICES
 from support import World
 
 SETTINGS = {"root_ca": "PEM", "server_url": "https://192.0.2.1:6443"}

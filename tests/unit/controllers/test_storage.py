@@ -9,6 +9,14 @@ from typing import Any
 
 import pytest
 from knarr.client.protocol import Resource
+from knarr.client.resources import (
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    PODS,
+    STORAGE_CLASSES,
+    VOLUME_ATTRIBUTES_CLASSES,
+)
 from knarr.controllers import (
     ephemeral_volume,
     local_path,
@@ -17,15 +25,7 @@ from knarr.controllers import (
     pvc_protection,
     vac_protection,
 )
-from knarr.controllers.runtime.objects import (
-    ATTRIBUTES_CLASSES,
-    CLAIMS,
-    NODES,
-    PODS,
-    STORAGE_CLASSES,
-    VOLUMES,
-    controller_reference,
-)
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Write
 
 from .support import World
@@ -49,12 +49,12 @@ def world() -> World:
 def claim(w: World, name: str, storage: str = "1Gi", cls: str = "local-path", **annotations: str) -> dict[str, Any]:
     spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": cls, "resources": {"requests": {"storage": storage}}}
     metadata = {"name": name, "namespace": "a", "annotations": annotations, "finalizers": [pvc_protection.FINALIZER]}
-    return w.put(CLAIMS, {"metadata": metadata, "spec": spec, "status": {"phase": "Pending"}})
+    return w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": metadata, "spec": spec, "status": {"phase": "Pending"}})
 
 
 def volume(w: World, name: str, storage: str = "1Gi", cls: str = "", **spec: Any) -> dict[str, Any]:
     spec = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": storage}, "storageClassName": cls, **spec}
-    return w.put(VOLUMES, {"metadata": {"name": name}, "spec": {"hostPath": {"path": "/d"}, **spec}})
+    return w.put(PERSISTENT_VOLUMES, {"metadata": {"name": name}, "spec": {"hostPath": {"path": "/d"}, **spec}})
 
 
 def change(w: World, resource: Resource, name: str, **patch: Any) -> None:
@@ -64,10 +64,13 @@ def change(w: World, resource: Resource, name: str, **patch: Any) -> None:
 
 def state(w: World) -> dict[str, tuple[str, str]]:
     """Phase and partner of everything."""
-    claims = {c["metadata"]["name"]: (c["status"]["phase"], c["spec"].get("volumeName", "")) for c in w.of(CLAIMS)}
+    claims = {
+        c["metadata"]["name"]: (c["status"]["phase"], c["spec"].get("volumeName", ""))
+        for c in w.of(PERSISTENT_VOLUME_CLAIMS)
+    }
     volumes = {
         v["metadata"]["name"]: (v["status"]["phase"], (v["spec"].get("claimRef") or {}).get("name", ""))
-        for v in w.of(VOLUMES)
+        for v in w.of(PERSISTENT_VOLUMES)
     }
     return claims | volumes
 
@@ -81,8 +84,8 @@ def test_the_smallest_volume_that_fits_is_taken_and_kept() -> None:
     assert state(w) == {
         "c": ("Bound", "right"), "right": ("Bound", "c"), "large": ("Available", ""), "small": ("Available", ""),
     }  # fmt: skip
-    assert w.of(CLAIMS)[0]["status"]["capacity"] == {"storage": "2Gi"}
-    w.remove(CLAIMS, "a", "c")
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["capacity"] == {"storage": "2Gi"}
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     claim(w, "c", cls="")
     w.settle()
     assert state(w)["right"] == ("Released", "c") and state(w)["c"] == ("Bound", "large"), (
@@ -118,18 +121,22 @@ def test_a_folder_is_made_where_the_first_pod_runs_and_goes_with_its_claim() -> 
     w.settle()
     assert state(w) == {"c": ("Pending", "")} and tuple({e[0] for e in w.events}) == ("WaitForFirstConsumer",)
     made["metadata"]["annotations"] = CHOSEN
-    w.put(CLAIMS, made)
+    w.put(PERSISTENT_VOLUME_CLAIMS, made)
     w.settle()
     name = f"pvc-{made['metadata']['uid']}"
     assert state(w) == {"c": ("Bound", name), name: ("Bound", "c")}
-    spec = w.of(VOLUMES)[0]["spec"]
+    spec = w.of(PERSISTENT_VOLUMES)[0]["spec"]
     assert spec["local"] == {"path": f"/v/{name}"} and spec["persistentVolumeReclaimPolicy"] == "Delete"
-    grown = w.of(CLAIMS)[0]
+    grown = w.of(PERSISTENT_VOLUME_CLAIMS)[0]
     grown["spec"]["resources"]["requests"]["storage"] = "3Gi"
-    w.put(CLAIMS, grown)
+    w.put(PERSISTENT_VOLUME_CLAIMS, grown)
     w.settle()
-    assert w.of(CLAIMS)[0]["status"]["capacity"] == w.of(VOLUMES)[0]["spec"]["capacity"] == {"storage": "3Gi"}
-    w.remove(CLAIMS, "a", "c")
+    assert (
+        w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["capacity"]
+        == w.of(PERSISTENT_VOLUMES)[0]["spec"]["capacity"]
+        == {"storage": "3Gi"}
+    )
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.settle()
     assert state(w) == {} and w.asked == [f"nodes/n1/proxy/volumes/{name}/remove"]
 
@@ -147,7 +154,7 @@ def test_what_a_folder_cannot_be_is_said(changed: dict[str, Any], why: str) -> N
     w = world()
     made = claim(w, "c", **CHOSEN)
     made["spec"] |= changed
-    w.put(CLAIMS, made)
+    w.put(PERSISTENT_VOLUME_CLAIMS, made)
     w.settle()
     assert state(w) == {"c": ("Pending", "")} and any(why in text for _, text in w.events), w.events
 
@@ -159,14 +166,14 @@ def test_what_is_used_stays() -> None:
     pod["spec"]["volumes"] = [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]  # type: ignore[index]
     w.put(PODS, pod)
     w.settle()
-    made = w.of(CLAIMS)[0]
+    made = w.of(PERSISTENT_VOLUME_CLAIMS)[0]
     made["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
-    w.put(CLAIMS, made)
+    w.put(PERSISTENT_VOLUME_CLAIMS, made)
     w.settle()
-    assert w.of(CLAIMS)[0]["metadata"]["finalizers"] == [pvc_protection.FINALIZER]
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["finalizers"] == [pvc_protection.FINALIZER]
     w.remove(PODS, "a", "p")
     w.settle()
-    assert "finalizers" not in w.of(CLAIMS)[0]["metadata"]
+    assert "finalizers" not in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]
 
 
 def test_an_ephemeral_volume_has_a_claim_of_its_pod() -> None:
@@ -175,7 +182,7 @@ def test_an_ephemeral_volume_has_a_claim_of_its_pod() -> None:
     volumes = [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": template}}]
     w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": {"volumes": volumes}})
     w.settle()
-    [made] = w.of(CLAIMS)
+    [made] = w.of(PERSISTENT_VOLUME_CLAIMS)
     assert made["metadata"]["name"] == "p-tmp" and made["metadata"]["labels"] == {"k": "v"}
     assert made["metadata"]["ownerReferences"][0]["name"] == "p"
 
@@ -203,30 +210,30 @@ def test_it_settles_whatever_fails_on_the_way() -> None:
             state(w)[b] == ("Bound", a) for a, b in bound
         )
         for controller in w.controllers:
-            for item in (*w.of(CLAIMS), *w.of(VOLUMES)):
+            for item in (*w.of(PERSISTENT_VOLUME_CLAIMS), *w.of(PERSISTENT_VOLUMES)):
                 meta = item["metadata"]
                 assert not w.plan(controller, f"{meta.get('namespace', '')}/{meta['name']}").writes, "it has settled"
 
 
 def test_a_class_of_attributes_stays_while_a_volume_has_it() -> None:
     w = world()
-    gold = w.put(ATTRIBUTES_CLASSES, {"metadata": {"name": "gold", "finalizers": [vac_protection.FINALIZER]}})
+    gold = w.put(VOLUME_ATTRIBUTES_CLASSES, {"metadata": {"name": "gold", "finalizers": [vac_protection.FINALIZER]}})
     volume(w, "v", volumeAttributesClassName="gold")
-    w.end(gold, ATTRIBUTES_CLASSES)
+    w.end(gold, VOLUME_ATTRIBUTES_CLASSES)
     w.settle()
-    assert [item["metadata"]["name"] for item in w.of(ATTRIBUTES_CLASSES)] == ["gold"]
-    w.remove(VOLUMES, "", "v")
+    assert [item["metadata"]["name"] for item in w.of(VOLUME_ATTRIBUTES_CLASSES)] == ["gold"]
+    w.remove(PERSISTENT_VOLUMES, "", "v")
     w.settle()
-    assert not w.of(ATTRIBUTES_CLASSES)
+    assert not w.of(VOLUME_ATTRIBUTES_CLASSES)
 
 
 def test_a_volume_is_not_released_because_the_view_lacks_its_claim() -> None:
     w = world()
-    w.stalled.add(CLAIMS)
+    w.stalled.add(PERSISTENT_VOLUME_CLAIMS)
     uid = claim(w, "c")["metadata"]["uid"]
     volume(w, "v", claimRef={"namespace": "a", "name": "c", "uid": uid})
     w.step("persistentvolume-binder", "/v")
-    assert "status" not in w.of(VOLUMES)[0]
+    assert "status" not in w.of(PERSISTENT_VOLUMES)[0]
 
 
 def test_a_claim_is_protected_for_a_pod_that_the_view_lacks() -> None:
@@ -235,7 +242,7 @@ def test_a_claim_is_protected_for_a_pod_that_the_view_lacks() -> None:
     spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "used"}}]}
     w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec})
     for name in ("used", "unused"):
-        w.end(claim(w, name), CLAIMS)
+        w.end(claim(w, name), PERSISTENT_VOLUME_CLAIMS)
     w.settle()
     assert list(state(w)) == ["used"]
 
@@ -255,15 +262,15 @@ def test_the_phase_released_alone_deletes_no_data(change: dict[str, Any], view_i
     w = world()
     claim(w, "c", **CHOSEN)
     w.settle()
-    w.remove(CLAIMS, "a", "c")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.step("persistentvolume-binder", "a/c")
-    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "next", "uid": "alive"}})
-    (released,) = w.of(VOLUMES)
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": {"namespace": "a", "name": "next", "uid": "alive"}})
+    (released,) = w.of(PERSISTENT_VOLUMES)
     assert released["status"]["phase"] == "Released"
-    w.stalled = {VOLUMES} if view_is_behind else set()
-    w.put(VOLUMES, released | {"spec": released["spec"] | change})
+    w.stalled = {PERSISTENT_VOLUMES} if view_is_behind else set()
+    w.put(PERSISTENT_VOLUMES, released | {"spec": released["spec"] | change})
     w.step("local-path", f"/{released['metadata']['name']}")
-    assert w.of(VOLUMES) and not w.asked
+    assert w.of(PERSISTENT_VOLUMES) and not w.asked
 
 
 def test_a_new_volume_has_the_mount_options_of_its_class() -> None:
@@ -271,7 +278,7 @@ def test_a_new_volume_has_the_mount_options_of_its_class() -> None:
     w.put(STORAGE_CLASSES, w.of(STORAGE_CLASSES)[0] | {"mountOptions": ["ro"]})
     claim(w, "c", **CHOSEN)
     w.settle()
-    assert w.of(VOLUMES)[0]["spec"]["mountOptions"] == ["ro"]
+    assert w.of(PERSISTENT_VOLUMES)[0]["spec"]["mountOptions"] == ["ro"]
 
 
 def test_a_claim_is_protected_for_a_pod_that_is_newer_than_the_list(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -280,7 +287,7 @@ def test_a_claim_is_protected_for_a_pod_that_is_newer_than_the_list(monkeypatch:
     spec = {"nodeName": "n1", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "used"}}]}
     w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec})
     for name in ("used", "unused"):
-        w.end(claim(w, name), CLAIMS)
+        w.end(claim(w, name), PERSISTENT_VOLUME_CLAIMS)
     w.settle()
     assert list(state(w)) == ["used"]
 
@@ -291,7 +298,7 @@ def test_a_claim_does_not_get_a_volume_of_another_class_by_naming_it(volume_firs
     made = claim(w, "c", cls="")
     steps = [
         partial(volume, w, "gold", cls="by-hand"),
-        partial(w.put, CLAIMS, made | {"spec": made["spec"] | {"volumeName": "gold"}}),
+        partial(w.put, PERSISTENT_VOLUME_CLAIMS, made | {"spec": made["spec"] | {"volumeName": "gold"}}),
     ]
     for step in steps if volume_first else reversed(steps):
         step()
@@ -306,11 +313,11 @@ def test_an_ephemeral_claim_waits_only_for_its_own_pod_until_that_stops(grace: i
     pod = w.put(PODS, {"metadata": metadata, "spec": {"nodeName": "n1", "volumes": [{"name": "v", "ephemeral": {}}]}})
     made = claim(w, "p-v")
     made["metadata"]["ownerReferences"] = [controller_reference(PODS, "p", pod["metadata"]["uid"] if is_own else "old")]
-    w.end(made, CLAIMS)
+    w.end(made, PERSISTENT_VOLUME_CLAIMS)
     w.settle()
     w.end(pod, grace=grace)
     w.settle()
-    assert bool(w.of(CLAIMS)) is stays
+    assert bool(w.of(PERSISTENT_VOLUME_CLAIMS)) is stays
 
 
 def test_the_parameters_of_a_class_are_reported_as_ignored() -> None:
@@ -319,7 +326,7 @@ def test_the_parameters_of_a_class_are_reported_as_ignored() -> None:
     claim(w, "c", **CHOSEN)
     w.settle()
     assert ("ParametersIgnored", 'the parameters nodePath of StorageClass "local-path" have no effect') in w.events
-    assert len(w.of(VOLUMES)) == 1
+    assert len(w.of(PERSISTENT_VOLUMES)) == 1
 
 
 @pytest.mark.parametrize(("lister", "is_marked"), [("n1", True), ("n2", False)])
@@ -330,7 +337,7 @@ def test_a_volume_is_marked_for_good_once_its_own_node_lists_it(lister: str, is_
     for listed in (f"other,{name}", ""):
         w.put(NODES, {"metadata": {"name": lister, "annotations": {"knarr.dev/created-volumes": listed}}})
         w.settle()
-        assert (local_path.CREATED in w.of(VOLUMES)[0]["metadata"]["annotations"]) is is_marked
+        assert (local_path.CREATED in w.of(PERSISTENT_VOLUMES)[0]["metadata"]["annotations"]) is is_marked
 
 
 @pytest.mark.parametrize(
@@ -344,15 +351,15 @@ def test_a_volume_is_marked_once_a_pod_has_run_with_it(phase: str, started: int,
     status = {"phase": phase, "startTime": f"{started}-01-01T00:00:00Z"}
     w.put(PODS, {"metadata": {"name": "p", "namespace": "a"}, "spec": spec, "status": status})
     w.settle()
-    assert (local_path.CREATED in w.of(VOLUMES)[0]["metadata"]["annotations"]) is is_marked
+    assert (local_path.CREATED in w.of(PERSISTENT_VOLUMES)[0]["metadata"]["annotations"]) is is_marked
 
 
 @pytest.mark.parametrize(
     ("resource", "finalizer"),
     [
-        (CLAIMS, pvc_protection.FINALIZER),
-        (VOLUMES, pv_protection.FINALIZER),
-        (ATTRIBUTES_CLASSES, vac_protection.FINALIZER),
+        (PERSISTENT_VOLUME_CLAIMS, pvc_protection.FINALIZER),
+        (PERSISTENT_VOLUMES, pv_protection.FINALIZER),
+        (VOLUME_ATTRIBUTES_CLASSES, vac_protection.FINALIZER),
     ],
 )
 def test_a_missing_protection_finalizer_is_added_unless_the_object_is_deleted(
@@ -378,14 +385,14 @@ def test_a_missing_protection_finalizer_is_added_unless_the_object_is_deleted(
 )
 def test_a_class_of_attributes_stays_while_a_claim_names_it_anywhere(naming: dict[str, Any]) -> None:
     w = World(vac_protection.CONTROLLER)
-    gold = w.put(ATTRIBUTES_CLASSES, {"metadata": {"name": "gold", "finalizers": [vac_protection.FINALIZER]}})
-    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "c"}, **naming})
-    w.end(gold, ATTRIBUTES_CLASSES)
+    gold = w.put(VOLUME_ATTRIBUTES_CLASSES, {"metadata": {"name": "gold", "finalizers": [vac_protection.FINALIZER]}})
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": {"namespace": "a", "name": "c"}, **naming})
+    w.end(gold, VOLUME_ATTRIBUTES_CLASSES)
     w.settle()
-    assert w.of(ATTRIBUTES_CLASSES)
-    w.put(CLAIMS, {"metadata": {"namespace": "a", "name": "c"}})
+    assert w.of(VOLUME_ATTRIBUTES_CLASSES)
+    w.put(PERSISTENT_VOLUME_CLAIMS, {"metadata": {"namespace": "a", "name": "c"}})
     w.settle()
-    assert not w.of(ATTRIBUTES_CLASSES)
+    assert not w.of(VOLUME_ATTRIBUTES_CLASSES)
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
@@ -399,7 +406,7 @@ def test_a_foreign_claim_in_the_way_of_an_ephemeral_one_is_reported_and_replaced
     assert set(w.events) == {("FailedBinding", why)}
     if is_deleted:
         w.end(pod, grace=30)
-    w.remove(CLAIMS, "a", "my-pod-my-tmp")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "my-pod-my-tmp")
     w.settle()
-    owners = [each["metadata"]["ownerReferences"][0]["name"] for each in w.of(CLAIMS)]
+    owners = [each["metadata"]["ownerReferences"][0]["name"] for each in w.of(PERSISTENT_VOLUME_CLAIMS)]
     assert owners == ([] if is_deleted else ["my-pod"])

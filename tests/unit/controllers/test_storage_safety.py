@@ -13,10 +13,10 @@ from datetime import datetime
 
 import pytest
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers import local_path, persistentvolume_binder, pv_protection, pvc_protection
 from knarr.controllers._storage.rows import BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE
 from knarr.controllers.runtime.declare import Controller, Views
-from knarr.controllers.runtime.objects import CLAIMS, NODES, STORAGE_CLASSES, VOLUMES
 from knarr.controllers.runtime.plan import Plan, Write
 from lagging import Lagging, Written
 
@@ -54,16 +54,20 @@ class History:
         self.check_settled()
 
     def check(self, written: Written) -> None:
-        bound = [each for each in self.w.of(CLAIMS) if BIND_COMPLETED in each["metadata"].get("annotations", {})]
+        bound = [
+            each
+            for each in self.w.of(PERSISTENT_VOLUME_CLAIMS)
+            if BIND_COMPLETED in each["metadata"].get("annotations", {})
+        ]
         assert max(Counter(each["spec"]["volumeName"] for each in bound).values(), default=0) <= 1, "two claims"
         for claim in bound:
-            volume = self.w.objects.get((VOLUMES, "", claim["spec"]["volumeName"]))
+            volume = self.w.objects.get((PERSISTENT_VOLUMES, "", claim["spec"]["volumeName"]))
             assert volume is None or claim_uid(volume) == claim["metadata"]["uid"], "two claims"
         write = written.write
-        policies = {each["metadata"]["name"]: each["spec"][POLICY] for each in written.before(VOLUMES)}
-        if write.resource == VOLUMES and write.verb == "delete":
+        policies = {each["metadata"]["name"]: each["spec"][POLICY] for each in written.before(PERSISTENT_VOLUMES)}
+        if write.resource == PERSISTENT_VOLUMES and write.verb == "delete":
             assert policies.get(write.name) != "Retain", "a retained volume is deleted"
-        elif write.resource == VOLUMES and write.body == {}:
+        elif write.resource == PERSISTENT_VOLUMES and write.body == {}:
             self.doomed = self.doomed | {write.name} if policies[write.name] == "Delete" else self.doomed - {write.name}
         elif write.subresource.endswith("/remove"):
             # No API can make the check and the removal one step, so a Retain between them comes too late.
@@ -73,7 +77,7 @@ class History:
 
     def check_settled(self) -> None:
         """No change has failed to wake its key, and nothing that was deleted is stuck."""
-        for item in (*self.w.of(CLAIMS), *self.w.of(VOLUMES)):
+        for item in (*self.w.of(PERSISTENT_VOLUME_CLAIMS), *self.w.of(PERSISTENT_VOLUMES)):
             meta = item["metadata"]
             for controller in self.w.controllers:
                 assert not self.w.plan(controller, f"{meta.get('namespace', '')}/{meta['name']}").writes
@@ -85,50 +89,60 @@ class History:
         if self.rng.random() < 0.1:
             spec["volumeName"] = self.rng.choice(VOLUME_NAMES)
         for name in self.rng.sample(CLAIM_NAMES, 2):
-            self.create(CLAIMS, {"namespace": "a", "name": name, "finalizers": [pvc_protection.FINALIZER]}, spec)
+            self.create(
+                PERSISTENT_VOLUME_CLAIMS,
+                {"namespace": "a", "name": name, "finalizers": [pvc_protection.FINALIZER]},
+                spec,
+            )
 
     def create_volume(self) -> None:
         spec = self.shape("", "", "", "by-hand", "local") | {"capacity": self.size("2Gi")}
         spec[POLICY] = self.rng.choice(("Retain", "Delete"))
         if self.rng.random() < 0.25:
             spec["claimRef"] = {"namespace": "a", "name": self.rng.choice(CLAIM_NAMES)}
-        self.create(VOLUMES, {"name": self.rng.choice(VOLUME_NAMES), "finalizers": [pv_protection.FINALIZER]}, spec)
+        self.create(
+            PERSISTENT_VOLUMES, {"name": self.rng.choice(VOLUME_NAMES), "finalizers": [pv_protection.FINALIZER]}, spec
+        )
 
     def schedule(self) -> None:
         """Like a scheduler whose own views lag, it may reserve a second volume, or one for a claim that is bound."""
-        for claim in self.w.of(CLAIMS):
-            volume = self.any(VOLUMES)
+        for claim in self.w.of(PERSISTENT_VOLUME_CLAIMS):
+            volume = self.any(PERSISTENT_VOLUMES)
             if volume is not None and "claimRef" not in volume["spec"] and self.rng.random() < 0.2:
                 spec = {"claimRef": {key: claim["metadata"][key] for key in ("namespace", "name", "uid")}}
-                self.patch(VOLUMES, volume, metadata={"annotations": {BOUND_BY_CONTROLLER: "yes"}}, spec=spec)
+                self.patch(
+                    PERSISTENT_VOLUMES, volume, metadata={"annotations": {BOUND_BY_CONTROLLER: "yes"}}, spec=spec
+                )
             elif claim["spec"].get("storageClassName"):
-                self.patch(CLAIMS, claim, metadata={"annotations": {SELECTED_NODE: "n1"}})
+                self.patch(PERSISTENT_VOLUME_CLAIMS, claim, metadata={"annotations": {SELECTED_NODE: "n1"}})
 
     def delete_claim(self) -> None:
-        if (claim := self.any(CLAIMS)) is not None:
-            self.w.end(claim, CLAIMS)
+        if (claim := self.any(PERSISTENT_VOLUME_CLAIMS)) is not None:
+            self.w.end(claim, PERSISTENT_VOLUME_CLAIMS)
 
     def delete_volume(self) -> None:
-        if (volume := self.any(VOLUMES)) is not None:
-            self.w.end(volume, VOLUMES)
+        if (volume := self.any(PERSISTENT_VOLUMES)) is not None:
+            self.w.end(volume, PERSISTENT_VOLUMES)
 
     def retain(self) -> None:
-        if (volume := self.any(VOLUMES)) is not None:
-            self.patch(VOLUMES, volume, spec={POLICY: "Retain"})
+        if (volume := self.any(PERSISTENT_VOLUMES)) is not None:
+            self.patch(PERSISTENT_VOLUMES, volume, spec={POLICY: "Retain"})
 
     def rescue(self) -> None:
         """An administrator who has deleted a claim by mistake races with the provisioner."""
-        for volume in self.w.of(VOLUMES):
+        for volume in self.w.of(PERSISTENT_VOLUMES):
             if volume.get("status", {}).get("phase") == "Released" and self.rng.random() < 0.3:
-                self.patch(VOLUMES, volume, spec={POLICY: "Retain"})
+                self.patch(PERSISTENT_VOLUMES, volume, spec={POLICY: "Retain"})
 
     def free(self) -> None:
         """An administrator offers a retained volume to other claims, or to the next one of the same name."""
-        for volume in self.w.of(VOLUMES):
+        for volume in self.w.of(PERSISTENT_VOLUMES):
             is_kept = volume["spec"][POLICY] == "Retain" and volume["metadata"]["name"] not in self.doomed
-            is_claimed = any(claim_uid(volume) == claim["metadata"]["uid"] for claim in self.w.of(CLAIMS))
+            is_claimed = any(
+                claim_uid(volume) == claim["metadata"]["uid"] for claim in self.w.of(PERSISTENT_VOLUME_CLAIMS)
+            )
             if is_kept and claim_uid(volume) and not is_claimed and volume["status"]["phase"] == "Released":
-                self.patch(VOLUMES, volume, spec={"claimRef": self.rng.choice((None, {"uid": None}))})
+                self.patch(PERSISTENT_VOLUMES, volume, spec={"claimRef": self.rng.choice((None, {"uid": None}))})
 
     def toggle_class(self, name: str = "") -> None:
         name = name or self.rng.choice(list(CLASSES))
@@ -175,7 +189,9 @@ def without_revisions(controller: Controller) -> Controller:
     def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan = controller.reconcile(views, key, now)
         assert isinstance(plan, Plan)
-        plan.writes = [replace(write, revision=0) if write.resource == VOLUMES else write for write in plan.writes]
+        plan.writes = [
+            replace(write, revision=0) if write.resource == PERSISTENT_VOLUMES else write for write in plan.writes
+        ]
         return plan
 
     return replace(controller, reconcile=reconcile)

@@ -8,9 +8,9 @@ from typing import Any
 
 from knarr.client.errors import NotFound
 from knarr.client.protocol import Object
+from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
 from knarr.controllers import serviceaccount_token
 from knarr.controllers.runtime.declare import Unanswered
-from knarr.controllers.runtime.objects import SECRETS, SERVICE_ACCOUNTS
 from support import World
 
 NAME = "kubernetes.io/service-account.name"

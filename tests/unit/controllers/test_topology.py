@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers import endpointslice
 from knarr.controllers._topology import NoHints, assign
-from knarr.controllers.runtime.objects import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from support import World
 from test_others import pod, service
 

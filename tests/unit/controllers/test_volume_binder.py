@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers._storage.rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -13,7 +14,6 @@ from knarr.controllers._storage.rows import (
     PROVISIONER,
     SELECTED_NODE,
 )
-from knarr.controllers.runtime.objects import CLAIMS, STORAGE_CLASSES, VOLUMES
 
 from .support import World
 from .test_storage import CHOSEN, change, claim, state, volume, world
@@ -30,11 +30,11 @@ UNFIT = [
 
 
 def reference(w: World, name: str = "c") -> dict[str, str]:
-    return {"namespace": "a", "name": name, "uid": w.objects[CLAIMS, "a", name]["metadata"]["uid"]}
+    return {"namespace": "a", "name": name, "uid": w.objects[PERSISTENT_VOLUME_CLAIMS, "a", name]["metadata"]["uid"]}
 
 
 def annotate(w: World, name: str, annotations: dict[str, str]) -> None:
-    change(w, VOLUMES, name, metadata={"annotations": annotations})
+    change(w, PERSISTENT_VOLUMES, name, metadata={"annotations": annotations})
 
 
 def on(node: str) -> dict[str, Any]:
@@ -74,13 +74,13 @@ def test_a_reserved_volume_binds_whatever_its_class_and_labels(volume_first: boo
         volume(w, "v", claimRef=BY_NAME)
         w.settle()
     claim(w, "c")
-    change(w, CLAIMS, "c", spec={"selector": {"matchLabels": {"disk": "fast"}}})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"selector": {"matchLabels": {"disk": "fast"}}})
     w.settle()
     if not volume_first:
         volume(w, "v", claimRef=BY_NAME)
         w.settle()
     assert state(w) == {"c": ("Bound", "v"), "v": ("Bound", "c")}
-    assert BOUND_BY_CONTROLLER not in w.of(VOLUMES)[0]["metadata"].get("annotations", {})
+    assert BOUND_BY_CONTROLLER not in w.of(PERSISTENT_VOLUMES)[0]["metadata"].get("annotations", {})
 
 
 @pytest.mark.parametrize("unfit", [spec for spec, _ in UNFIT])
@@ -99,7 +99,7 @@ def test_a_provisioned_volume_of_the_wrong_mode_is_reported_on_both_objects() ->
     claim(w, "c", cls="")
     volume(w, "v", claimRef=reference(w), volumeMode="Block")
     w.settle()
-    assert w.of(CLAIMS)[0]["status"]["phase"] == "Pending"
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["phase"] == "Pending"
     assert {text for reason, text in w.events if reason == "VolumeMismatch"} == {
         'Cannot bind PersistentVolume to requested PersistentVolumeClaim "c" due to incompatible volumeMode.',
         'Cannot bind PersistentVolume "v" to requested PersistentVolumeClaim due to incompatible volumeMode.',
@@ -110,7 +110,7 @@ def test_a_provisioned_volume_of_the_wrong_mode_is_reported_on_both_objects() ->
 def test_a_claim_is_told_why_the_volume_that_it_names_does_not_fit(unfit: dict[str, Any], why: str) -> None:
     w = world()
     claim(w, "c", cls="")
-    change(w, CLAIMS, "c", spec={"volumeName": "v"})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"volumeName": "v"})
     w.settle()
     volume(w, "v", **unfit)
     w.settle()
@@ -122,11 +122,11 @@ def test_a_claim_is_told_why_the_volume_that_it_names_does_not_fit(unfit: dict[s
 def test_a_volume_that_is_being_deleted_is_not_taken(spec: dict[str, str]) -> None:
     w = world()
     volume(w, "v")
-    change(w, VOLUMES, "v", metadata={"finalizers": ["other"]})
+    change(w, PERSISTENT_VOLUMES, "v", metadata={"finalizers": ["other"]})
     w.settle()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
     claim(w, "c", cls="")
-    change(w, CLAIMS, "c", spec=spec)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=spec)
     w.settle()
     assert state(w)["v"] == ("Available", "")
 
@@ -134,8 +134,8 @@ def test_a_volume_that_is_being_deleted_is_not_taken(spec: dict[str, str]) -> No
 def test_a_claim_that_is_being_deleted_takes_no_volume() -> None:
     w = world()
     claim(w, "c", cls="")
-    change(w, CLAIMS, "c", metadata={"finalizers": ["other"]})
-    w.end(w.of(CLAIMS)[0], CLAIMS)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", metadata={"finalizers": ["other"]})
+    w.end(w.of(PERSISTENT_VOLUME_CLAIMS)[0], PERSISTENT_VOLUME_CLAIMS)
     volume(w, "v")
     w.settle()
     assert state(w) == {"c": ("Pending", ""), "v": ("Available", "")}
@@ -143,39 +143,39 @@ def test_a_claim_that_is_being_deleted_takes_no_volume() -> None:
 
 def test_a_claim_that_names_a_retained_volume_is_told_and_binds_once_that_is_freed() -> None:
     w = bound()
-    w.remove(CLAIMS, "a", "c")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     claim(w, "c", cls="")
-    change(w, CLAIMS, "c", spec={"volumeName": "v"})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"volumeName": "v"})
     w.settle()
     assert state(w) == {"c": ("Pending", "v"), "v": ("Released", "c")}
     assert set(w.events) == {("FailedBinding", 'volume "v" already bound to a different claim.')}
-    change(w, VOLUMES, "v", spec={"claimRef": None})
+    change(w, PERSISTENT_VOLUMES, "v", spec={"claimRef": None})
     w.settle()
     assert state(w) == {"c": ("Bound", "v"), "v": ("Bound", "c")}
-    assert BOUND_BY_CONTROLLER not in w.of(CLAIMS)[0]["metadata"]["annotations"]
+    assert BOUND_BY_CONTROLLER not in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"]
 
 
 def test_a_claim_is_lost_while_its_volume_names_another_claim() -> None:
     w = bound()
     claim(w, "other", cls="")
-    change(w, VOLUMES, "v", spec={"claimRef": reference(w, "other")})
+    change(w, PERSISTENT_VOLUMES, "v", spec={"claimRef": reference(w, "other")})
     w.settle()
     assert state(w) == {"c": ("Lost", "v"), "other": ("Bound", "v"), "v": ("Bound", "other")}
     assert w.events == [("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly")]
-    change(w, VOLUMES, "v", spec={"claimRef": reference(w)})
+    change(w, PERSISTENT_VOLUMES, "v", spec={"claimRef": reference(w)})
     w.settle()
     assert state(w) == {"c": ("Bound", "v"), "other": ("Lost", "v"), "v": ("Bound", "c")}
 
 
 def test_a_claim_is_lost_when_its_volume_disappears_and_bound_when_it_returns() -> None:
     w = bound()
-    w.remove(VOLUMES, "", "v")
+    w.remove(PERSISTENT_VOLUMES, "", "v")
     w.settle()
-    assert w.of(CLAIMS)[0]["status"] == {"phase": "Lost"}
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {"phase": "Lost"}
     assert w.events == [("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!")]
     volume(w, "v")
     w.settle()
-    assert w.of(CLAIMS)[0]["status"] == {
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {
         "phase": "Bound",
         "accessModes": ["ReadWriteOnce"],
         "capacity": {"storage": "1Gi"},
@@ -195,9 +195,9 @@ def test_a_claim_is_not_lost_because_the_view_of_volumes_is_behind(is_in_view: b
     w = world()
     if is_in_view:
         volume(w, "v", claimRef={"namespace": "a", "name": "earlier"})
-    w.stalled.add(VOLUMES)
+    w.stalled.add(PERSISTENT_VOLUMES)
     claim(w, "c", cls="", **{BIND_COMPLETED: "yes"})
-    change(w, CLAIMS, "c", spec={"volumeName": "v"})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"volumeName": "v"})
     volume(w, "v", claimRef=reference(w))
     assert not w.plan(BINDER, "a/c").writes
 
@@ -207,19 +207,19 @@ def test_a_damaged_claim_reference_is_repaired(edit: dict[str, Any] | None) -> N
     w = bound()
     claim(w, "waiting", cls="")
     w.settle()
-    change(w, VOLUMES, "v", spec={"claimRef": edit})
+    change(w, PERSISTENT_VOLUMES, "v", spec={"claimRef": edit})
     w.settle()
     assert state(w) == {"c": ("Bound", "v"), "waiting": ("Pending", ""), "v": ("Bound", "c")}
-    assert w.of(VOLUMES)[0]["spec"]["claimRef"]["uid"] == reference(w)["uid"]
+    assert w.of(PERSISTENT_VOLUMES)[0]["spec"]["claimRef"]["uid"] == reference(w)["uid"]
 
 
 @pytest.mark.parametrize("spec", [{}, {"volumeName": "absent"}])
 def test_an_unbound_claim_with_a_restored_status_is_pending_again(spec: dict[str, str]) -> None:
     w = world()
     claim(w, "c", cls="")
-    change(w, CLAIMS, "c", spec=spec, status={"phase": "Bound", "capacity": {"storage": "1Gi"}})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=spec, status={"phase": "Bound", "capacity": {"storage": "1Gi"}})
     w.settle()
-    assert w.of(CLAIMS)[0]["status"] == {"phase": "Pending"}
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {"phase": "Pending"}
 
 
 @pytest.mark.parametrize(
@@ -238,21 +238,21 @@ def test_a_second_volume_of_a_claim_is_released_only_if_it_is_new(
 ) -> None:
     w = bound()
     volume(w, "second", claimRef=reference(w), persistentVolumeReclaimPolicy=policy)
-    change(w, VOLUMES, "second", metadata={"annotations": annotations}, status={"phase": phase})
+    change(w, PERSISTENT_VOLUMES, "second", metadata={"annotations": annotations}, status={"phase": phase})
     w.settle()
     assert state(w) == {"c": ("Bound", "v"), "v": ("Bound", "c"), "second": expected}
-    assert BOUND_BY_CONTROLLER not in w.objects[VOLUMES, "", "second"]["metadata"]["annotations"]
+    assert BOUND_BY_CONTROLLER not in w.objects[PERSISTENT_VOLUMES, "", "second"]["metadata"]["annotations"]
 
 
 def test_a_volume_is_not_given_to_a_claim_that_only_the_view_still_has() -> None:
     w = world()
     claim(w, "c", cls="")
     w.settle()
-    w.stalled.add(CLAIMS)
-    w.remove(CLAIMS, "a", "c")
+    w.stalled.add(PERSISTENT_VOLUME_CLAIMS)
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     volume(w, "v", claimRef=BY_NAME, **DELETE)
     w.step(BINDER, "/v")
-    assert w.of(VOLUMES)[0]["spec"]["claimRef"] == BY_NAME
+    assert w.of(PERSISTENT_VOLUMES)[0]["spec"]["claimRef"] == BY_NAME
 
 
 def test_volumes_that_arrive_together_reach_all_waiting_claims_in_any_order() -> None:
@@ -268,8 +268,8 @@ def test_volumes_that_arrive_together_reach_all_waiting_claims_in_any_order() ->
 
 def test_a_deleted_volume_is_released_when_its_claim_went_unnoticed() -> None:
     w = bound()
-    w.end(w.of(VOLUMES)[0], VOLUMES)
-    w.remove(CLAIMS, "a", "c")
+    w.end(w.of(PERSISTENT_VOLUMES)[0], PERSISTENT_VOLUMES)
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.step(BINDER, "/v")
     assert state(w) == {"v": ("Released", "c")}
 
@@ -284,7 +284,11 @@ def test_for_a_class_that_waits_the_scheduler_chooses_and_the_binder_completes(p
     w.settle()
     assert state(w)["c"] == ("Pending", "") and reasons(w) == {"WaitForFirstConsumer"}
     change(
-        w, VOLUMES, "chosen", metadata={"annotations": {BOUND_BY_CONTROLLER: "yes"}}, spec={"claimRef": reference(w)}
+        w,
+        PERSISTENT_VOLUMES,
+        "chosen",
+        metadata={"annotations": {BOUND_BY_CONTROLLER: "yes"}},
+        spec={"claimRef": reference(w)},
     )
     w.settle()
     assert state(w) == {"c": ("Bound", "chosen"), "chosen": ("Bound", "c"), "small": ("Available", "")}
@@ -297,7 +301,10 @@ def test_a_claim_with_a_chosen_node_waits_for_its_provisioner_although_a_volume_
     w.settle()
     claim(w, "c", cls="by-hand", **CHOSEN)
     w.settle()
-    assert state(w)["c"] == ("Pending", "") and w.of(CLAIMS)[0]["metadata"]["annotations"][PROVISIONER] == "x/y"
+    assert (
+        state(w)["c"] == ("Pending", "")
+        and w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"][PROVISIONER] == "x/y"
+    )
 
 
 @pytest.mark.parametrize(
@@ -312,7 +319,7 @@ def test_a_node_that_an_earlier_scheduler_chose_gives_a_volume_or_is_withdrawn(
     claim(w, "c", cls="by-hand", **{SELECTED_NODE: chosen})
     w.settle()
     assert state(w)["c"][0] == phase
-    assert (SELECTED_NODE in w.of(CLAIMS)[0]["metadata"]["annotations"]) is (phase == "Bound")
+    assert (SELECTED_NODE in w.of(PERSISTENT_VOLUME_CLAIMS)[0]["metadata"]["annotations"]) is (phase == "Bound")
 
 
 @pytest.mark.parametrize("provisioner", ["kubernetes.io/no-provisioner", "kubernetes.io/glusterfs"])
@@ -338,30 +345,34 @@ def test_a_claim_without_a_class_gets_a_default_that_comes_later(
 ) -> None:
     w = world()
     claim(w, "c", **annotations)
-    change(w, CLAIMS, "c", spec={"storageClassName": None} | spec)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"storageClassName": None} | spec)
     w.settle()
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
     for name, year in (("a-old", 2020), ("new-b", 2021), ("new-a", 2021)):
         metadata = {"name": name, "annotations": default, "creationTimestamp": f"{year}-01-01T00:00:00Z"}
         w.put(STORAGE_CLASSES, {"metadata": metadata, "provisioner": "x/y"})
     w.settle()
-    assert w.of(CLAIMS)[0]["spec"].get("storageClassName") == expected
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["spec"].get("storageClassName") == expected
 
 
 def test_a_claim_follows_the_access_modes_of_its_volume_but_the_size_only_on_request() -> None:
     w = bound()
     modes = ["ReadWriteOnce", "ReadOnlyMany"]
-    change(w, VOLUMES, "v", spec={"accessModes": modes, "capacity": {"storage": "2Gi"}})
+    change(w, PERSISTENT_VOLUMES, "v", spec={"accessModes": modes, "capacity": {"storage": "2Gi"}})
     w.settle()
-    assert w.of(CLAIMS)[0]["status"] == {"phase": "Bound", "accessModes": modes, "capacity": {"storage": "1Gi"}}
-    change(w, CLAIMS, "c", spec={"resources": {"requests": {"storage": "2Gi"}}})
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"] == {
+        "phase": "Bound",
+        "accessModes": modes,
+        "capacity": {"storage": "1Gi"},
+    }
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"resources": {"requests": {"storage": "2Gi"}}})
     w.settle()
-    assert w.of(CLAIMS)[0]["status"]["capacity"] == {"storage": "2Gi"} and not w.events
+    assert w.of(PERSISTENT_VOLUME_CLAIMS)[0]["status"]["capacity"] == {"storage": "2Gi"} and not w.events
 
 
 def test_a_larger_request_waits_for_an_external_controller() -> None:
     w = bound()
-    change(w, CLAIMS, "c", spec={"resources": {"requests": {"storage": "2Gi"}}})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"resources": {"requests": {"storage": "2Gi"}}})
     w.settle()
     assert w.events == [("ExternalExpanding", "waiting for an external controller to expand this PVC")]
 
@@ -382,18 +393,18 @@ def test_a_released_volume_fails_if_nobody_can_reclaim_it(
 ) -> None:
     w = bound(persistentVolumeReclaimPolicy=policy)
     annotate(w, "v", annotations)
-    w.remove(CLAIMS, "a", "c")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.settle()
-    status = w.of(VOLUMES)[0]["status"]
+    status = w.of(PERSISTENT_VOLUMES)[0]["status"]
     assert status["phase"] == ("Failed" if failure else "Released") and failure in status.get("message", "")
     assert [text for _, text in w.events] == ([status["message"]] if failure else [])
 
 
 def test_a_released_local_volume_fails_with_kubernetes_message() -> None:
     w = bound(persistentVolumeReclaimPolicy="Delete", hostPath=None, local={"path": "/d"})
-    w.remove(CLAIMS, "a", "c")
+    w.remove(PERSISTENT_VOLUME_CLAIMS, "a", "c")
     w.settle()
-    assert w.of(VOLUMES)[0]["status"]["message"].endswith('"v": no volume plugin matched')
+    assert w.of(PERSISTENT_VOLUMES)[0]["status"]["message"].endswith('"v": no volume plugin matched')
 
 
 @pytest.mark.parametrize("phase", ["Pending", "Lost"])
@@ -401,7 +412,7 @@ def test_a_claim_that_calls_itself_bound_gets_no_volume_of_another_class(phase: 
     w = world()
     volume(w, "v", storageClassName="gold")
     claim(w, "c", cls="", **{BIND_COMPLETED: "yes"})
-    change(w, CLAIMS, "c", spec={"volumeName": "v"}, status={"phase": phase})
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec={"volumeName": "v"}, status={"phase": phase})
     w.settle()
     assert (state(w)["c"][0], state(w)["v"][0]) == (phase, "Available")
     assert reasons(w) == {"VolumeMismatch"}

@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 from knarr.agent.local_volumes import VolumeUnavailable
 from knarr.client.errors import Forbidden
+from knarr.client.resources import PODS
 from knarr.client.wire import finish
-from knarr.client.workloads import PODS
 from knarr.diagnosis import diagnose, run
 
 from tests.kubelet.cases.base import TIME

@@ -9,8 +9,9 @@ from dataclasses import replace
 
 import pytest
 from knarr.apiserver.routes.logs import ROUTES
+from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.kubectl.main import main
-from knarr.logs.query import LogQuery, parse_time
+from knarr.logs.query import LogQuery
 from log_nodes import line, mock_cluster, stored
 
 TIME = "2026-01-31T10:00:01.000000000Z"
@@ -45,7 +46,10 @@ def logs(server, capsysbinary):
             "-A -l a=b --where c=d,e --where f!=g",
             {"namespace": "", "label_selector": "a=b", "where": ("c=d,e", "f!=g")},
         ),
-        (f"--until {TIME} --since-time 1970-01-01T01:00:00.5+01:00", {"until": parse_time(TIME), "since": 5 * 10**8}),
+        (
+            f"--until {TIME} --since-time 1970-01-01T01:00:00.5+01:00",
+            {"until": parse_nanoseconds(TIME), "since": 5 * 10**8},
+        ),
         ("--system --component agent --node a", {"namespace": "", "system": True, "component": "agent"}),
     ],
 )

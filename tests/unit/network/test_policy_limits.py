@@ -9,9 +9,9 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from knarr.client.resources import NETWORK_POLICIES
 from knarr.kits.tasks import Latch
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
-from knarr.network.policy.enforcer import POLICIES
 from knarr.network.policy.peer_watches import COPIES_MAX, PeerWatches
 from knarr.network.policy.policy_state import State
 from knarr.network.policy.scopes import SCOPES_MAX, Scope
@@ -97,7 +97,9 @@ async def test_a_namespace_without_time_has_only_its_last_version_parsed() -> No
     now, parsed = 0.0, list[str]()
     pacer = Pacer(lambda: now, lambda: 0.0)
     pacer.charge("a", BURST_CPU_SECONDS + 0.001)
-    watch = Watch(Mock(), POLICIES, Mock(), Latch(), lambda item, _: parsed.append(item["spec"]), Mock(), pacer=pacer)
+    watch = Watch(
+        Mock(), NETWORK_POLICIES, Mock(), Latch(), lambda item, _: parsed.append(item["spec"]), Mock(), pacer=pacer
+    )
     for version, namespace in enumerate("aaab"):
         meta = {"namespace": namespace, "name": "p", "resourceVersion": str(version)}
         watch.sink.page(json.dumps({"items": [{"metadata": meta, "spec": f"{namespace}{version}"}]}).encode())

@@ -7,11 +7,11 @@ from ipaddress import IPv4Network
 from typing import Any
 
 import pytest
+from knarr.kits.objects import Object
 from knarr.network.linux.listeners import Socket
 from knarr.network.service_proxy.host_scanner import reserved_ports
 from knarr.network.service_proxy.port_owners import Host
 from knarr.network.service_proxy.service_state import State
-from knarr.network.services import Object
 
 HERE, THERE, SECOND_LINK, ETCD, ELSEWHERE = (f"192.0.2.{n}" for n in range(1, 6))
 HOST = Host(

@@ -17,10 +17,10 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr import Cluster
 from knarr.client import Conflict
+from knarr.client.resources import CONFIG_MAPS
 from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.declare import Meta
 from knarr.controllers.runtime.main import RunConfig, serve
-from knarr.controllers.runtime.objects import CONFIG_MAPS
 from knarr.operators import Controller, Itself, Plan, Views, Watch, Write
 from polling import DEADLINE_SECONDS, eventually
 

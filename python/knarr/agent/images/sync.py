@@ -20,8 +20,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, Resource, load_kubeconfig
+from knarr.client import ApiError, Client, HttpClient, Informer, NotFound, load_kubeconfig
 from knarr.client.informer import ObjectSink
+from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.containerd.layout import repack
@@ -29,7 +30,6 @@ from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.tasks import Backoff
 
 from ..errors import AgentError
-from ..node.status import NODES
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
 from .store import PIECE_BYTES, ImageStore, archive_seconds, store_of
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-CONFIG_MAPS = Resource("", "v1", "configmaps", "ConfigMap")
 NAMESPACE, LIST = "kube-system", "knarr-images"
 EXPORTS_MAX = 4
 """How many nodes are served at the same time; others ask another node, or retry."""

@@ -16,8 +16,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from knarr.client import ApiError, Client
-
-from ..node.status import NODES
+from knarr.client.resources import NODES
 
 log = logging.getLogger(__name__)
 

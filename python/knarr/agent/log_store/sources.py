@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from datetime import datetime
 from typing import TYPE_CHECKING, Any
+
+from knarr.kits.text.timestamps import parse_time
 
 from ..pods.podspec import every_container
 
@@ -74,7 +75,7 @@ def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:
     if kind == "ReplicaSet" and template_hash and name.endswith(f"-{template_hash}"):
         return f"{kind}/{name}", f"Deployment/{name.removesuffix(f'-{template_hash}')}"
     if kind == "Job" and (scheduled := _SCHEDULED_JOB.fullmatch(name)) and metadata.get("creationTimestamp"):
-        created = datetime.fromisoformat(metadata["creationTimestamp"]).timestamp() / 60
+        created = parse_time(metadata["creationTimestamp"]).timestamp() / 60
         if abs(created - int(scheduled[2])) <= _LATE_MINUTES_MAX:
             return f"{kind}/{name}", f"CronJob/{scheduled[1]}"
     return (f"{kind}/{name}",)

@@ -14,15 +14,16 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
 
-from knarr.client import AlreadyExists, ApiError, Conflict, Connection, HttpClient, NotFound, Resource
+from knarr.client import AlreadyExists, ApiError, Conflict, Connection, HttpClient, NotFound
+from knarr.client.resources import LEASES
 from knarr.kits.tasks import report_failure, report_healthy
+from knarr.kits.text.timestamps import format_micro_time
 
 from ..config import AgentConfig
 from ..pools import USER_AGENT
 
 log = logging.getLogger(__name__)
 
-LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 LEASE_NAMESPACE = "kube-node-lease"
 HOLDER_ADDRESS = "knarr.dev/address"
 """The annotation of a Lease with the address of the host that has the name."""
@@ -110,7 +111,7 @@ class Heartbeat:
     async def _renew(self, client: HttpClient, node_uid: str) -> None:
         name = self._config.node_name
         now = time.time_ns() // 1000
-        stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(now // 1_000_000)) + f".{now % 1_000_000:06d}Z"
+        stamp = format_micro_time(now / 1e6)
         spec = {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": stamp}
         owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": node_uid}
         if self._lease is None:

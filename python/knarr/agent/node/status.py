@@ -16,8 +16,9 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from knarr.client import AlreadyExists, ApiError, Invalid, NotFound, Resource
+from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.protocol import Client
+from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
 from knarr.network.pod_routes.pod_ranges import FOLLOWS
 
@@ -28,7 +29,7 @@ from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import copy_error, foreign_address, is_renewed
-from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, LEASES, Heartbeat
+from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import Machine as Machine
 from .machine import allocatable, capacity, extended_changes, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -38,7 +39,6 @@ log = logging.getLogger(__name__)
 
 VOLUMES = "knarr.dev/volumes"
 """The annotation with the folder for volumes of the class `local-path`."""
-NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
 """An unchanged status is reported again after five minutes. The Lease serves as the heartbeat."""

@@ -11,11 +11,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from knarr.client.protocol import Client
+from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch, report_healthy
 
 from ..local_volumes import LocalVolumes
 from ..volumes import in_disk_thread
-from .status import NODES
 
 ANNOTATION = "knarr.dev/created-volumes"
 

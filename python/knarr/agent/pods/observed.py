@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any
+
+from knarr.kits.text.timestamps import format_time
 
 from ..runtime import Container, ContainerState, Sandbox
 
@@ -108,12 +109,7 @@ def timestamp(nanoseconds: int) -> str | None:
 
 @lru_cache(maxsize=256)  # cached, because a status contains the same few times again and again
 def _rfc3339(second: int) -> str:
-    return datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-
-
-def seconds(text: str | None) -> float:
-    """A metav1.Time as wall seconds, or 0 for none."""
-    return datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp() if text else 0.0
+    return format_time(second)
 
 
 def deleting(pod: Mapping[str, Any]) -> bool:

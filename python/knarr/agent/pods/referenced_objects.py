@@ -18,9 +18,18 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
-from knarr.client import ApiError, NotFound, Resource
+from knarr.client import ApiError, NotFound
 from knarr.client.informer import Informer, VersionSink
 from knarr.client.protocol import Client, Object
+from knarr.client.resources import (
+    CONFIG_MAPS,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    RUNTIME_CLASSES,
+    SECRETS,
+    SERVICE_ACCOUNTS,
+)
 from knarr.kits.crypto.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
 from knarr.pods import Placement
@@ -32,15 +41,10 @@ from .env import ConfigError, Sources
 log = logging.getLogger(__name__)
 
 KINDS = {
-    "ConfigMap": Resource("", "v1", "configmaps", "ConfigMap"),
-    "Secret": Resource("", "v1", "secrets", "Secret"),
-    "RuntimeClass": Resource("node.k8s.io", "v1", "runtimeclasses", "RuntimeClass", namespaced=False),
+    "ConfigMap": CONFIG_MAPS,
+    "Secret": SECRETS,
+    "RuntimeClass": RUNTIME_CLASSES,
 }
-CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
-VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
-NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
-SERVICES = Resource("", "v1", "services", "Service")
-SERVICE_ACCOUNTS = Resource("", "v1", "serviceaccounts", "ServiceAccount")
 CLAIM_PROTECTION = "kubernetes.io/pvc-protection"
 SYNC_SECONDS = 30.0
 POD_BYTES_MAX = 32 << 20
@@ -287,7 +291,7 @@ class Tokens:
             # a fifth of its lifetime is still left
             log.warning("could not renew a token: pod=%s error=%s", metadata["name"], why)
             return Token(held.token.value, min(now + self.RETRY_SECONDS, held.expires))
-        from .observed import seconds as wall
+        from knarr.kits.text.timestamps import seconds_or_zero as wall
 
         expires = wall(answer["status"]["expirationTimestamp"])
         life = max(expires - now, 1.0)
@@ -303,7 +307,7 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
     namespace = metadata["namespace"]
     ephemeral = {f"{metadata['name']}-{v['name']}" for v in pod["spec"]["volumes"] if "ephemeral" in v}
     try:
-        claim = await client.get(CLAIMS, name, namespace)
+        claim = await client.get(PERSISTENT_VOLUME_CLAIMS, name, namespace)
         owners = claim["metadata"].get("ownerReferences") or ()
         if name in ephemeral and not any(o.get("controller") and o["uid"] == metadata["uid"] for o in owners):
             raise VolumeError(
@@ -314,7 +318,7 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
         going = claim["metadata"].get("deletionTimestamp") and not protected
         if (claim.get("status") or {}).get("phase") != "Bound" or going:
             raise VolumeError(f"PVC {namespace}/{name}: it is not bound, or it is being deleted")
-        volume = await client.get(VOLUMES, claim["spec"]["volumeName"])
+        volume = await client.get(PERSISTENT_VOLUMES, claim["spec"]["volumeName"])
     except ApiError as error:
         raise VolumeError(f"error processing PVC {namespace}/{name}: {error}") from None
     if (volume["spec"].get("claimRef") or {}).get("uid") != claim["metadata"]["uid"]:

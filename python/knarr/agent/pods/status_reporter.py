@@ -9,15 +9,15 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.client import ApiError, Conflict, NotFound, Resource
+from knarr.client import ApiError, Conflict, NotFound
 from knarr.client.protocol import Client, Preconditions
+from knarr.client.resources import PODS
 from knarr.kits.tasks import Backoff, Latch
 
 from .status import OWNED, is_own
 
 log = logging.getLogger(__name__)
 
-PODS = Resource("", "v1", "pods", "Pod")
 INTERVAL_SECONDS = 0.1
 """Minimum time between two writes of a pod's status."""
 STEP_SECONDS = 0.5

@@ -24,9 +24,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from knarr.kits.text.gofmt import duration
+from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
-from .observed import CrashBackoff, Failure, Observed, Rejection, deleting, seconds
+from .observed import CrashBackoff, Failure, Observed, Rejection, deleting
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
 from .status import has_init_failed, next_restart_count, restart_count, should_restart
@@ -141,7 +142,7 @@ def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
         return Decision(_stop(pod, observed))
     wake = math.inf
     deadline = pod["spec"].get("activeDeadlineSeconds")
-    if deadline is not None and (began := seconds(status.get("startTime"))):
+    if deadline is not None and (began := seconds_or_zero(status.get("startTime"))):
         if now >= began + deadline:
             return Decision((Reject(DEADLINE),))
         wake = began + deadline

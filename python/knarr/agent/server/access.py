@@ -18,9 +18,8 @@ from typing import Any
 
 from knarr.client import ApiError, Resource
 from knarr.client.protocol import Client
+from knarr.client.resources import SUBJECT_ACCESS_REVIEWS, TOKEN_REVIEWS
 
-TOKEN_REVIEWS = Resource("authentication.k8s.io", "v1", "tokenreviews", "TokenReview", namespaced=False)
-ACCESS_REVIEWS = Resource("authorization.k8s.io", "v1", "subjectaccessreviews", "SubjectAccessReview", namespaced=False)
 TOKEN_SECONDS = 120.0
 ALLOWED_SECONDS, REFUSED_SECONDS = 300.0, 30.0
 ANSWERS_MAX = 1024
@@ -140,7 +139,7 @@ class Access:
             "resourceAttributes": attributes,
         }
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
-        status = await self._review(ACCESS_REVIEWS, body)
+        status = await self._review(SUBJECT_ACCESS_REVIEWS, body)
         allowed = bool(status.get("allowed"))
         self._keep(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
         return allowed

@@ -19,10 +19,11 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
+
+from knarr.kits.text.timestamps import format_nanoseconds, parse_time
 
 from ..volumes.disk_queue import DiskQueue
 
@@ -65,7 +66,7 @@ class LogOptions:
         if (seconds := number("sinceSeconds", 1)) is not None:
             since = normal_time(now - seconds)
         elif query.get("sinceTime"):
-            since = normal_time(datetime.fromisoformat(query["sinceTime"].replace("Z", "+00:00")).timestamp())
+            since = normal_time(parse_time(query["sinceTime"]).timestamp())
         return LogOptions(
             follow=query.get("follow", "") in ("true", "1"),
             timestamps=query.get("timestamps", "") in ("true", "1"),
@@ -77,8 +78,7 @@ class LogOptions:
 
 def normal_time(wall: float) -> str:
     """Wall seconds in the format of the CRI, in UTC. Such texts can be compared like times."""
-    whole, fraction = divmod(round(wall * 1e9), 1_000_000_000)
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(whole)) + f".{fraction:09d}Z"
+    return format_nanoseconds(round(wall * 1e9))
 
 
 def _utc(stamp: bytes) -> str:
@@ -88,7 +88,7 @@ def _utc(stamp: bytes) -> str:
         head, dot, fraction = text[:-1].partition(".")
         return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0') if dot else '0' * _FRACTION_DIGITS}Z"
     try:
-        return normal_time(datetime.fromisoformat(text[:26] + text[-6:]).timestamp())
+        return normal_time(parse_time(text[:26] + text[-6:]).timestamp())
     except ValueError:
         return text
 

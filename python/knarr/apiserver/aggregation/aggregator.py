@@ -16,8 +16,8 @@ from knarr.apiserver.aggregation.monitor import Monitor
 from knarr.apiserver.aggregation.registration import Registration
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion, Priority, Registered
-from knarr.apiserver.http import Object
 from knarr.errors import NotFound
+from knarr.kits.objects import Object
 from knarr.kits.prometheus import Counter, Family, Sample
 
 if TYPE_CHECKING:

@@ -10,8 +10,9 @@ from typing import Final, NamedTuple
 
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion
-from knarr.apiserver.http import Object
 from knarr.kits import clock
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time
 
 RESOURCE: Final = ("apiregistration.k8s.io", "v1", "apiservices")
 
@@ -46,7 +47,7 @@ def with_availability(api_service: Object, availability: Availability) -> Object
     available, reason, message = availability
     if (old.get("status"), old.get("reason"), old.get("message")) == (str(available), reason, message):
         return None
-    now = clock.now().strftime("%Y-%m-%dT%H:%M:%SZ")
+    now = format_time(clock.now())
     conditions = (api_service.get("status") or {}).get("conditions") or []
     conditions = custom_kinds.with_condition(conditions, "Available", available, (reason, message), now)
     return api_service | {"status": {"conditions": conditions}}

@@ -14,8 +14,9 @@ from typing import Any, Final
 
 from knarr.apiserver import discovery
 from knarr.apiserver.discovery import GroupVersion
-from knarr.apiserver.http import JSON, Object
+from knarr.apiserver.http import JSON
 from knarr.apiserver.openapi import gnostic
+from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
 

@@ -20,9 +20,10 @@ from knarr.apiserver.aggregation.api_services import (
     service_problem,
     with_availability,
 )
-from knarr.apiserver.http import JSON, Object
+from knarr.apiserver.http import JSON
 from knarr.apiserver.local import Local
 from knarr.errors import Conflict, NotFound
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

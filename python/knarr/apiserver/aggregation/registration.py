@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 from knarr.apiserver.aggregation.api_services import LOCAL, RESOURCE, is_remote, with_availability
 from knarr.apiserver.discovery import default_priority
-from knarr.apiserver.http import Object
 from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists, Conflict, NotFound
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

@@ -4,9 +4,10 @@ Kubernetes."""
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import Final
 
-Object = dict[str, Any]
+from knarr.kits.objects import Object
+
 _VERSION: Final = "flowcontrol.apiserver.k8s.io/v1"
 
 #: A level's shares of all seats, percent that others may use, and its queues: how many, how many of them for one flow.

@@ -15,8 +15,9 @@ from knarr.apiserver.bootstrap import flow, policy
 from knarr.apiserver.local import Local
 from knarr.errors import AlreadyExists
 from knarr.kits.crypto.pem import blocks
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time
 
-Object = dict[str, Any]
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
 MEMBERS_ANNOTATION = "knarr.dev/masters"
 # How the gateway names the user to aggregated API servers, and the common name in its certificate.
@@ -132,7 +133,7 @@ def service_range(services: IPv4Network | IPv6Network) -> Object:
         "status": "True",
         "reason": "",
         "message": "Kubernetes default Service CIDR is ready",
-        "lastTransitionTime": datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"),
+        "lastTransitionTime": format_time(datetime.now(UTC)),
     }
     return {
         "apiVersion": "networking.k8s.io/v1",

@@ -12,11 +12,10 @@ from __future__ import annotations
 
 import copy
 import json
-from typing import Any
 
+from knarr.kits.objects import Object
 from knarr.kits.package_files import package_file
 
-Object = dict[str, Any]
 GROUP = "rbac.authorization.k8s.io"
 AUTOUPDATE = "rbac.authorization.kubernetes.io/autoupdate"
 

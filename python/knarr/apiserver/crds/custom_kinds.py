@@ -15,8 +15,7 @@ from knarr.apiserver.discovery import version_rank
 from knarr.declare import AGE, NAME, Column, Kind, steps
 from knarr.declare.kind import Custom, Scale, Selectable, Subresource, status
 from knarr.declare.rules import meta_create, meta_update
-
-Object = dict[str, Any]
+from knarr.kits.objects import Object
 
 GROUP: Final = "apiextensions.k8s.io"
 PLURAL: Final = "customresourcedefinitions"

@@ -17,9 +17,11 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from knarr.apiserver.crds import custom_kinds
-from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, Object, Summary
+from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, Summary
 from knarr.apiserver.local import Local
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
@@ -102,7 +104,7 @@ class Definitions:
         try:
             # Any state will do, so this needs no leader.
             definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
-            now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            now = format_time(datetime.now(UTC))
             others = [known.summary for known in self._known.values()]
             status = custom_kinds.established(definition, others, now)
             deleting = "deletionTimestamp" in definition["metadata"]

@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Final
 
 from knarr import _core
 from knarr.apiserver.encryption.state import Change, Master, Report, State, encode
-from knarr.apiserver.http import Object
 from knarr.errors import Conflict, OpenError
 from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
+from knarr.kits.objects import Object
 from knarr.kits.system.paths import make_directory
 
 if TYPE_CHECKING:

@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Final
 
 from knarr.apiserver.log_search.records import NodeError, Record
-from knarr.logs.query import LogQuery, parse_time
+from knarr.kits.text.timestamps import parse_nanoseconds
+from knarr.logs.query import LogQuery
 
 OVERLAP_NANOSECONDS: Final = 60 * 10**9
 _STREAMS_MAX: Final = 10_000
@@ -33,9 +34,9 @@ class Cursor:
         self._to_skip = dict(self._delivered)
         bounds = [self._query.since or 0]
         if self._newest:
-            bounds.append(parse_time(self._newest) - OVERLAP_NANOSECONDS)
+            bounds.append(parse_nanoseconds(self._newest) - OVERLAP_NANOSECONDS)
         if self._query.tail is not None:  # what the tail has left out stays out
-            bounds.append(min(parse_time(self._oldest), self._started) if self._oldest else self._started)
+            bounds.append(min(parse_nanoseconds(self._oldest), self._started) if self._oldest else self._started)
         return replace(self._query, since=max(bounds) or None, tail=None)
 
     def is_new(self, line: Record) -> bool:
@@ -60,6 +61,6 @@ class Cursor:
 
 def _check_time(time: str) -> None:
     try:
-        parse_time(time)
+        parse_nanoseconds(time)
     except ValueError:
         raise NodeError("it sent an invalid time") from None

@@ -12,13 +12,13 @@ import math
 import time
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from datetime import UTC, datetime
 from typing import Final
 
 import aiohttp
 
 from knarr._core import VictoriaLogsQuery
 from knarr.apiserver.log_search.records import CAUGHT_UP, Notice, end
+from knarr.kits.text.timestamps import format_nanoseconds
 from knarr.logs.credentials import CredentialsError
 from knarr.logs.http import describe_failure, open_session
 from knarr.logs.query import LogQuery
@@ -248,5 +248,4 @@ def _between(start: int, stop: int) -> str:
 
 
 def _format_time(nanoseconds: int) -> str:
-    seconds, rest = divmod(nanoseconds, _SECOND)
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}.{rest:09}Z"
+    return format_nanoseconds(nanoseconds)

@@ -11,8 +11,7 @@ from functools import cache
 from typing import Any, Final
 
 from knarr.apiserver.openapi.type_tables import table
-
-Json = dict[str, Any]
+from knarr.kits.objects import Object
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _JUNCTORS: Final = ("allOf", "anyOf", "oneOf", "not")
@@ -37,7 +36,7 @@ def list_name(kind: Mapping[str, Any]) -> str:
 
 
 @cache
-def _descriptions() -> Json:
+def _descriptions() -> Object:
     """Of the fields that every object has."""
     docs = table("descriptions")
     fields = {
@@ -46,7 +45,7 @@ def _descriptions() -> Json:
     return fields | {"list": docs[f"{META}PartialObjectMetadataList"]["f"]["metadata"]["d"]}
 
 
-def _typical(version: int, prefix: str) -> Json:
+def _typical(version: int, prefix: str) -> Object:
     docs = _descriptions()
     return {
         "apiVersion": {"description": docs["apiVersion"], "type": "string"},
@@ -55,16 +54,16 @@ def _typical(version: int, prefix: str) -> Json:
     }
 
 
-def _ref(version: int, prefix: str, kind: str, description: str) -> Json:
+def _ref(version: int, prefix: str, kind: str, description: str) -> Object:
     ref = {"$ref": f"{prefix}{META}{kind}"}
     return {"description": description} | (ref if version == 2 else {"allOf": [ref]})
 
 
-def schemas(version: int, kind: Mapping[str, Any], schema: Json) -> dict[str, Json]:
+def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, Object]:
     """The schemas of a kind and of its lists, by name, for OpenAPI `version` 2 or 3. kind: its document."""
     prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
 
-    def named(of: str) -> Json:
+    def named(of: str) -> Object:
         gvk = {"group": kind["group"], "kind": of, "version": kind["version"]}
         fields = [{"fieldPath": one["field"]} for one in kind["selectable"] if not _hidden(one)]
         return {"x-kubernetes-group-version-kind": [gvk]} | (
@@ -73,7 +72,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Json) -> dict[str, Js
 
     if not schema or (version == 2 and schema.get(_PRESERVE)):
         # kubectl would refuse every field beside those that are listed.
-        one: Json = {"type": "object"}
+        one: Object = {"type": "object"}
     else:
         one = _converted(version, schema)
         _embed(version, prefix, one)
@@ -84,7 +83,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Json) -> dict[str, Js
     )
     items = {"description": doc, "type": "array", "items": {"$ref": prefix + name(kind)}}
     metadata = _ref(version, prefix, "ListMeta", _descriptions()["list"])
-    many: Json = {
+    many: Object = {
         "description": f"{list_kind(kind)} is a list of {kind['kind']}",
         "type": "object",
         "required": ["items"],
@@ -97,7 +96,7 @@ def _hidden(selectable: Mapping[str, Any]) -> bool:
     return bool(selectable.get("hidden")) or str(selectable["field"]).startswith("metadata.")
 
 
-def _converted(version: int, schema: Json) -> Json:
+def _converted(version: int, schema: Object) -> Object:
     """A schema with the parts below it, as they are published."""
     out = {key: value for key, value in schema.items() if key not in _LEFT_OUT}
     if schema.get("x-kubernetes-int-or-string") and version == 3:
@@ -116,7 +115,7 @@ def _converted(version: int, schema: Json) -> Json:
     return out
 
 
-def _simplify(schema: Json) -> None:
+def _simplify(schema: Object) -> None:
     for key in _JUNCTORS:
         schema.pop(key, None)
     required = schema.get("required", [])
@@ -140,7 +139,7 @@ def _simplify(schema: Json) -> None:
         schema.pop("required", None)
 
 
-def _embed(version: int, prefix: str, schema: Json) -> None:
+def _embed(version: int, prefix: str, schema: Object) -> None:
     """Add type and metadata to the schemas of embedded objects."""
     inner = [*schema.get("properties", {}).values(), schema.get("items"), schema.get("additionalProperties")]
     for each in inner:

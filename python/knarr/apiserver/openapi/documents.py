@@ -19,8 +19,8 @@ from knarr.apiserver.discovery import GroupVersion, group_version
 from knarr.apiserver.openapi import custom_schemas
 from knarr.apiserver.openapi import paths as openapi_paths
 from knarr.apiserver.openapi.type_tables import table
+from knarr.kits.objects import Object
 
-Json = dict[str, Any]
 Kind = Mapping[str, Any]
 
 META = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -34,7 +34,7 @@ SECURITY = {
 }
 
 # Types that are a single JSON value; the tables treat them as shapes. Their v3 forms are in `scalar`.
-SCALARS: dict[str, tuple[str, Json]] = {
+SCALARS: dict[str, tuple[str, Object]] = {
     "Time": (
         META + "Time",
         {
@@ -93,7 +93,7 @@ SCALARS: dict[str, tuple[str, Json]] = {
     ),
 }
 
-PLAIN: dict[str, Json] = {
+PLAIN: dict[str, Object] = {
     "string": {"type": "string"},
     "bool": {"type": "boolean"},
     "int32": {"type": "integer", "format": "int32"},
@@ -110,14 +110,14 @@ class Schemas:
     """
 
     def __init__(
-        self, version: int, kinds: Iterable[Kind], types: Sequence[Json], descriptions: Mapping[str, Json]
+        self, version: int, kinds: Iterable[Kind], types: Sequence[Object], descriptions: Mapping[str, Object]
     ) -> None:
         self.version = version
         self.types = types
         self.descriptions = descriptions
-        self.by_name: dict[str, Json] = {t["n"]: t for t in types}
+        self.by_name: dict[str, Object] = {t["n"]: t for t in types}
         self.prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
-        self.gvks: dict[str, list[Json]] = {}
+        self.gvks: dict[str, list[Object]] = {}
         for kind in kinds:
             for suffix in ("", "List"):
                 gvk = {"group": kind["group"], "kind": kind["kind"] + suffix, "version": kind["version"]}
@@ -144,11 +144,11 @@ class Schemas:
                     found.add(SCALARS[base][0])
         return sorted(found)
 
-    def schemas(self, names: Iterable[str]) -> Json:
+    def schemas(self, names: Iterable[str]) -> Object:
         scalars = {name: schema for name, schema in SCALARS.values()}
         return {n: self.scalar(n, scalars[n]) if n in scalars else self.of_type(n) for n in self.closure(names)}
 
-    def scalar(self, name: str, schema: Json) -> Json:
+    def scalar(self, name: str, schema: Object) -> Object:
         # v3 can express that a value has one of two types.
         either = {"IntOrString": ("integer", "string"), "Quantity": ("string", "number")}.get(name.rsplit(".", 1)[1])
         if self.version == 3 and either:
@@ -156,10 +156,10 @@ class Schemas:
             return kept | {"oneOf": [{"type": t} for t in either]}
         return schema
 
-    def of_type(self, name: str) -> Json:
+    def of_type(self, name: str) -> Object:
         of = self.by_name[name]
         docs = self.descriptions.get(name, {})
-        out: Json = {}
+        out: Object = {}
         if docs.get("d"):
             out["description"] = docs["d"]
         out["type"] = "object"
@@ -175,9 +175,9 @@ class Schemas:
             out["x-kubernetes-map-type"] = "atomic"
         return out
 
-    def field(self, field: Json, docs: Json) -> Json:
+    def field(self, field: Object, docs: Object) -> Object:
         shape = field["s"]
-        out: Json = {}
+        out: Object = {}
         if docs.get("d"):
             out["description"] = docs["d"]
         out |= self.shape(shape, bool(out))
@@ -203,7 +203,7 @@ class Schemas:
             out["x-kubernetes-patch-strategy"] = field["ps"]
         return out
 
-    def shape(self, shape: str, described: bool = False) -> Json:
+    def shape(self, shape: str, described: bool = False) -> Object:
         if shape.startswith("[]"):
             return {"type": "array", "items": self.element(shape[2:])}
         if shape.startswith("{}"):
@@ -215,7 +215,7 @@ class Schemas:
         # In v3, a $ref must be the only key.
         return {"allOf": [ref]} if self.version == 3 and described else ref
 
-    def element(self, shape: str) -> Json:
+    def element(self, shape: str) -> Object:
         out = self.shape(shape)
         if self.version == 2:
             return out
@@ -247,7 +247,7 @@ class BuiltIn:
     """The documents of the kinds that come with the server, built at their first request. v3: by path. v2: the paths
     and the definitions, without their braces, so that those of custom kinds can follow."""
 
-    def __init__(self, kinds: Sequence[Kind], info: Json) -> None:
+    def __init__(self, kinds: Sequence[Kind], info: Object) -> None:
         self.kinds = kinds
         self.info = info
 
@@ -266,12 +266,12 @@ class BuiltIn:
         return out
 
     @cached_property
-    def shared(self) -> Json:
+    def shared(self) -> Object:
         """The v3 schemas that the operations of custom kinds need."""
         made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
         return made.schemas(COMMON)
 
-    def swagger(self) -> Json:
+    def swagger(self) -> Object:
         made = Schemas(2, self.kinds, table("types")["types"], table("descriptions"))
         return {
             "paths": openapi_paths.paths(2, self.kinds, made.by_name),
@@ -294,13 +294,13 @@ class BuiltIn:
 class OfCustom:
     """The same for the custom kinds of one group version. schema_of: reads the schema of a kind."""
 
-    def __init__(self, kinds: Sequence[Kind], schema_of: Callable[[Kind], Json]) -> None:
+    def __init__(self, kinds: Sequence[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self.kinds = kinds
         self._schema_of = schema_of
 
-    def make(self, version: int) -> Json:
+    def make(self, version: int) -> Object:
         """Paths and schemas."""
-        made: dict[str, Json] = {}
+        made: dict[str, Object] = {}
         for kind in self.kinds:
             made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
         named = [{**kind, "type": custom_schemas.name(kind)} for kind in self.kinds]
@@ -340,7 +340,7 @@ class Documents:
         self,
         kinds: Sequence[Kind],
         version: str = "1.34",
-        schema_of: Callable[[Kind], Json] | None = None,
+        schema_of: Callable[[Kind], Object] | None = None,
         before: Documents | None = None,
         remote: Mapping[GroupVersion, OpenApi] | None = None,
     ) -> None:
@@ -368,7 +368,7 @@ class Documents:
         if path not in self._v3:
             made = self.custom[path].make(3)
             own = self.built_in.v3.get(path)
-            document: Json = (
+            document: Object = (
                 json.loads(own) if own else {"openapi": "3.0.0", "info": self.info, "paths": {}, "components": {}}
             )
             components = document["components"]
@@ -407,10 +407,10 @@ class Documents:
         return b"".join([self.built_in.v2_protobuf, *(each.v2_protobuf for each in self.custom.values()), *remote])
 
     @cached_property
-    def _remote_v2(self) -> Json:
+    def _remote_v2(self) -> Object:
         """The paths and definitions of aggregated APIs. Of definitions with the same name, such as ObjectMeta, ours
         stays, or else the first."""
-        merged: Json = {"paths": {}, "definitions": {}}
+        merged: Object = {"paths": {}, "definitions": {}}
         parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
         local: list[BuiltIn | OfCustom] = [self.built_in, *self.custom.values()] if parts else []
         taken = {name for each in local for name in json.loads(b"{%s}" % each.v2[1])}
@@ -421,5 +421,5 @@ class Documents:
         return merged
 
 
-def encode(document: Json) -> bytes:
+def encode(document: Object) -> bytes:
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False).encode()

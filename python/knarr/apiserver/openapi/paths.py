@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from knarr.apiserver.discovery import group_version
+from knarr.kits.objects import Object
 
-Json = dict[str, Any]
 Kind = Mapping[str, Any]
 
 META = "io.k8s.apimachinery.pkg.apis.meta.v1."
@@ -93,20 +93,20 @@ class Writer:
         self.known = known
         self.prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
 
-    def parameter(self, name: str, where: str = "query", described: str = "", kind: str = "string") -> Json:
+    def parameter(self, name: str, where: str = "query", described: str = "", kind: str = "string") -> Object:
         if where == "query":
             kind, described = QUERY[name]
-        out: Json = {"name": name, "in": where, "description": described}
+        out: Object = {"name": name, "in": where, "description": described}
         if where == "path":
             out["required"] = True
         if self.version == 2:
             return out | {"type": kind, "uniqueItems": True}
         return out | {"schema": {"type": kind, "uniqueItems": True}}
 
-    def schema(self, type_name: str) -> Json | None:
+    def schema(self, type_name: str) -> Object | None:
         return {"$ref": self.prefix + type_name} if type_name in self.known else None
 
-    def response(self, description: str, type_name: str, media: Sequence[str]) -> Json:
+    def response(self, description: str, type_name: str, media: Sequence[str]) -> Object:
         schema = self.schema(type_name)
         if schema is None:
             return {"description": description}
@@ -117,14 +117,14 @@ class Writer:
     def operation(
         self,
         action: str,
-        gvk: Json,
+        gvk: Object,
         operation_id: str,
         text: str,
         answer: str,
         codes: Mapping[str, str],
         query: Iterable[str] = (),
         body: str = "",
-    ) -> Json:
+    ) -> Object:
         """action: Kubernetes' word (`get`, `list`, `post` ...). codes: HTTP code to description. body: a type, empty
         for none.
         """
@@ -133,7 +133,7 @@ class Writer:
             media += STREAMS
         group, version = gvk["group"], gvk["version"]
         tag = f"{group.split('.')[0] if group else 'core'}_{version}"
-        out: Json = {"tags": [tag], "description": text, "operationId": operation_id}
+        out: Object = {"tags": [tag], "description": text, "operationId": operation_id}
         parameters = [self.parameter(name) for name in query]
         consumed = sorted(self.patches) if action == "patch" else ["*/*"]
         required = action in ("post", "put", "patch")
@@ -155,16 +155,16 @@ class Writer:
         return out | {"x-kubernetes-action": action, "x-kubernetes-group-version-kind": gvk}
 
 
-def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Json:
+def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Object:
     """Paths to their items, sorted. known: the types that have a schema, by name."""
     writers = {custom: Writer(version, known, custom) for custom in (False, True)}
-    out: Json = {}
+    out: Object = {}
     for kind in kinds:
         _of_kind(writers["custom" in kind], kind, out)
     return dict(sorted(out.items()))
 
 
-def _of_kind(writer: Writer, kind: Kind, out: Json) -> None:
+def _of_kind(writer: Writer, kind: Kind, out: Object) -> None:
     group, version, name = kind["group"], kind["version"], kind["kind"]
     root = f"/apis/{group_version(group, version)}" if group else f"/api/{version}"
     family = _camel((group or "core").removesuffix(".k8s.io").removesuffix(".authorization")) + _camel(version)
@@ -178,13 +178,13 @@ def _of_kind(writer: Writer, kind: Kind, out: Json) -> None:
     plural = kind["plural"]
     collection = f"{root}/namespaces/{{namespace}}/{plural}" if kind["namespaced"] else f"{root}/{plural}"
 
-    def make(action: str, word: str, text: str, answer: str, codes: Mapping[str, str], **more: Any) -> Json:
+    def make(action: str, word: str, text: str, answer: str, codes: Mapping[str, str], **more: Any) -> Object:
         return writer.operation(action, gvk, word, text, answer, codes, **more)
 
     ok, stored = {"200": "OK"}, {"200": "OK", "201": "Created"}
     deleted = {"200": "OK", "202": "Accepted"}
     options = META + "DeleteOptions"
-    item: Json = {}
+    item: Object = {}
     if "list" in verbs:
         text = f"list or watch objects of kind {name}"
         item["get"] = make("list", f"list{family}{scope}{name}", text, of + "List", ok, query=LIST)
@@ -204,7 +204,7 @@ def _of_kind(writer: Writer, kind: Kind, out: Json) -> None:
         everywhere = make("list", word, f"list or watch objects of kind {name}", of + "List", ok, query=LIST)
         out[f"{root}/{plural}"] = {"get": everywhere, "parameters": [pretty]}
     named = [writer.parameter("name", "path", f"name of the {name}"), *base]
-    one: Json = {}
+    one: Object = {}
     if "get" in verbs:
         one["get"] = make("get", f"read{family}{scope}{name}", f"read the specified {name}", of, ok)
     if "update" in verbs:
@@ -229,7 +229,7 @@ def _of_kind(writer: Writer, kind: Kind, out: Json) -> None:
         }
 
 
-def _of_subresource(writer: Writer, kind: Kind, sub: Mapping[str, Any], family: str, scope: str) -> Json:
+def _of_subresource(writer: Writer, kind: Kind, sub: Mapping[str, Any], family: str, scope: str) -> Object:
     name, of = kind["kind"], body_type(kind, sub)
     own = bool(sub.get("kind")) and sub["kind"] != name
     gvk = {
@@ -240,7 +240,7 @@ def _of_subresource(writer: Writer, kind: Kind, sub: Mapping[str, Any], family: 
     word = f"{scope}{name}{_camel(sub['name'])}"
     of_what = f"{sub['name']} of the specified {name}"
     stored = {"200": "OK", "201": "Created"}
-    out: Json = {}
+    out: Object = {}
     for verb in sorted(sub["verbs"]):
         if verb == "get":
             out["get"] = writer.operation("get", gvk, f"read{family}{word}", f"read {of_what}", of, {"200": "OK"})

@@ -8,8 +8,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer, wants_table
+from knarr.apiserver.http import Request, Response, Route, answer, wants_table
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 from knarr.values import selector_matches
 
 if TYPE_CHECKING:

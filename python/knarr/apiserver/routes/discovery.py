@@ -11,13 +11,14 @@ from typing import TYPE_CHECKING
 from knarr.apiserver import discovery
 from knarr.apiserver.http import Request, Response, Route
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from knarr.apiserver.server import ApiServer
 
-    Make = Callable[[discovery.Registered], discovery.Json | None]
+    Make = Callable[[discovery.Registered], Object | None]
 
 _cache: dict[tuple[int, object, str, str], tuple[bytes, str]] = {}
 # The cached documents: two forms and two versions of a few paths. The cache is cleared when the kinds change.

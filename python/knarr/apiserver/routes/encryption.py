@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.errors import Conflict, StatusError
 from knarr.files.kube_file import KubeFileError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.encryption.manager import EncryptionManager

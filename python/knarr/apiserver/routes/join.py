@@ -24,9 +24,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.apiserver import hosts, membership
-from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import parse_time
 from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
 
 if TYPE_CHECKING:
@@ -318,7 +320,7 @@ def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_mov
 
 def renewed(lease: Object) -> bool:
     """Whether the Lease shows that the node was alive recently."""
-    last = datetime.datetime.fromisoformat(lease.get("spec", {}).get("renewTime") or "1970-01-01T00:00:00Z")
+    last = parse_time(lease.get("spec", {}).get("renewTime") or "1970-01-01T00:00:00Z")
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
 
 

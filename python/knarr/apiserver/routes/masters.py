@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer

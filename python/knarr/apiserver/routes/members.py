@@ -12,9 +12,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.apiserver import hosts, membership
-from knarr.apiserver.http import Object, Request, Response, Route, answer
+from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.routes.join import is_own
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 from knarr.kits.system.paths import write_atomic
 
 if TYPE_CHECKING:

@@ -9,12 +9,14 @@ from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
-from knarr.apiserver.http import Object, Request, Response, Route, answer, answer_list, wants_table
+from knarr.apiserver.http import Request, Response, Route, answer, answer_list, wants_table
 from knarr.apiserver.running_pods import RunningPod, get_running, list_running
 from knarr.apiserver.usage import Figures, Use, Window, hollow, is_hollow
 from knarr.codec import Quantity, json_loads
 from knarr.errors import StatusError
 from knarr.kits import clock
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time
 
 if TYPE_CHECKING:
     from knarr.apiserver.server import ApiServer
@@ -25,7 +27,6 @@ _BASE: Final = f"/apis/{VERSION}"
 _SELECT: Final = ("labelSelector", "fieldSelector")
 _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
-_TIME: Final = "%Y-%m-%dT%H:%M:%SZ"
 
 
 def nodes(server: ApiServer, request: Request) -> Response:
@@ -119,9 +120,9 @@ def _shown(known: Object, window: Window | None = None) -> Object:
     """The head of an object's metrics. Those of a hollow node have no window, and are of this moment."""
     now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
-    measured = end.strftime(_TIME)
+    measured = format_time(end)
     metadata: Object = {key: known[key] for key in ("name", "namespace") if key in known}
-    metadata["creationTimestamp"] = now.strftime(_TIME)
+    metadata["creationTimestamp"] = format_time(now)
     if known.get("labels"):
         metadata["labels"] = known["labels"]
     return {"metadata": metadata, "timestamp": measured, "window": f"{seconds:.3f}".rstrip("0").rstrip(".") + "s"}

@@ -8,6 +8,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster.config import load
+from knarr.kits.text.timestamps import format_time
 
 
 @click.group()
@@ -24,12 +25,12 @@ def status(data_dir: str | None, output: str | None) -> None:
 
     found = listed(load(data_dir))
     if output == "json":
-        rows = [{"name": each.name, "expires": f"{each.expires:%Y-%m-%dT%H:%M:%SZ}"} for each in found]
+        rows = [{"name": each.name, "expires": format_time(each.expires)} for each in found]
         click.echo(json.dumps(rows, indent=1))
         return
     click.echo(f"{'CERTIFICATE':<16}{'EXPIRES':<22}LEFT")
     for each in found:
-        click.echo(f"{each.name:<16}{each.expires:%Y-%m-%dT%H:%M:%SZ}  {each.days}d")
+        click.echo(f"{each.name:<16}{format_time(each.expires)}  {each.days}d")
 
 
 @command.command()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -19,6 +18,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import declarations
 from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.kits.text.timestamps import format_time
 
 FILE = click.Path(path_type=Path, dir_okay=False)
 FILE_OR_URL = click.Path(dir_okay=False)  # as text, because a Path drops one slash of s3://
@@ -124,7 +124,7 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     if not found:
         lifecycle.say_on_stderr(f"no backups in {place}")
     for each in found:
-        click.echo(f"{time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(each.taken))} {each.size:>12} {each.path}")
+        click.echo(f"{format_time(each.taken)} {each.size:>12} {each.path}")
 
 
 @command.command()

@@ -7,6 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.hosts import tokens
+from knarr.kits.text.timestamps import format_time
 
 
 @click.group()
@@ -32,7 +33,7 @@ def list_(data_dir: str | None) -> None:
     """List the tokens."""
     click.echo(f"{'TOKEN':<25}{'FOR':<9}{'TTL':<10}EXPIRES")
     for each in tokens.listed(load(data_dir)):
-        ends = f"{each.expires:%Y-%m-%dT%H:%M:%SZ}" if each.expires else "<never>"
+        ends = format_time(each.expires) if each.expires else "<never>"
         click.echo(f"{each.text:<25}{'masters' if each.master else 'nodes':<9}{left(each):<10}{ends}")
 
 

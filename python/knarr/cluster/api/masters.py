@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from knarr.client.resources import ENDPOINT_SLICES
 from knarr.cluster.api import group_record
 from knarr.cluster.config import Config, bracketed, write_private
 
@@ -96,10 +97,10 @@ async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
 
 async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
     """Call `heard` with all known masters and with those that serve now, at every change, until cancelled."""
-    from knarr.client import HttpClient, Informer, Resource, load_kubeconfig
+    from knarr.client import HttpClient, Informer, load_kubeconfig
     from knarr.client.informer import ObjectSink
 
-    slices = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
+    slices = ENDPOINT_SLICES
 
     def changed(event: str, item: dict[str, Any], _before: dict[str, Any] | None) -> None:
         masters = addresses(item)

@@ -5,7 +5,6 @@ On a host that has a cluster, only the store and the keys are replaced, and the 
 
 from __future__ import annotations
 
-import datetime
 import json
 import os
 import shutil
@@ -39,6 +38,7 @@ from knarr.cluster.settings.validation import checked
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.supervisor import locked, role_of
 from knarr.kits.system.paths import make_directory
+from knarr.kits.text.timestamps import parse_time
 
 # A restored store continues at a revision that the lost one cannot have reached.
 SKIPPED_REVISIONS = 10**9
@@ -128,7 +128,7 @@ def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Co
     scratch.mkdir(mode=0o700)
     if snapshot_file.read(file, identities, scratch / "data") != contents:
         raise Refusal(f"{file} changed while it was being restored", "run the command again")
-    age_seconds = max(0, time.time() - datetime.datetime.fromisoformat(contents.about["taken"]).timestamp())
+    age_seconds = max(0, time.time() - parse_time(contents.about["taken"]).timestamp())
     skipped = SKIPPED_REVISIONS + int(age_seconds) * SKIPPED_REVISIONS_PER_SECOND
     return create_store(file, scratch / "store", scratch / "data", config.node_name, config.member_address, skipped)
 

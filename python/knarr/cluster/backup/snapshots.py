@@ -33,6 +33,7 @@ from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
+from knarr.kits.text.timestamps import format_time
 
 NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
 SAVE_SECONDS_MAX = 600.0  # without the file growing
@@ -114,7 +115,7 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
     about = {
         "cluster": found["cluster"],
         "group": found.get("group"),
-        "taken": f"{datetime.datetime.now(datetime.UTC):%Y-%m-%dT%H:%M:%SZ}",
+        "taken": format_time(datetime.datetime.now(datetime.UTC)),
         "by": config.node_name,
         "masters": masters.known(config),
         "settings": config.shared(),

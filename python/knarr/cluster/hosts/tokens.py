@@ -20,6 +20,7 @@ from knarr.cluster.api.admin_client import call, failing_as
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.node_settings import duration_seconds
+from knarr.kits.text.timestamps import format_time, parse_time
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
@@ -62,7 +63,7 @@ def create(config: Config, master: bool, seconds: float) -> Token:
     }
     if seconds:
         expires = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(seconds=seconds)
-        data["expiration"] = f"{expires:%Y-%m-%dT%H:%M:%SZ}"
+        data["expiration"] = format_time(expires)
     if master:
         data["auth-extra-groups"] = MASTERS
     metadata = {"name": f"bootstrap-token-{id}", "namespace": "kube-system"}
@@ -85,7 +86,7 @@ def read(secret: dict[str, Any]) -> Token | None:
     try:
         values = {key: base64.b64decode(value).decode() for key, value in (secret.get("data") or {}).items()}
         end = values.get("expiration")
-        expires = datetime.datetime.fromisoformat(end) if end else None
+        expires = parse_time(end) if end else None
     except ValueError:
         return None
     text = f"{values.get('token-id')}.{values.get('token-secret')}"

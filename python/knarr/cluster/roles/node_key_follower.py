@@ -7,6 +7,7 @@ import base64
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from knarr.client.resources import SECRETS
 from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RETIRED, SECRET, SERVICE_ACCOUNT, SIGNING
@@ -25,7 +26,7 @@ RECHECK_SECONDS = 30.0  # a Node that was created again has lost its annotation
 
 async def follow_on_node(config: Config, companion: Companion) -> None:
     """Runs until it is cancelled. It also closes the node's port to removed hosts."""
-    from knarr.client import Informer, Resource
+    from knarr.client import Informer
     from knarr.client.informer import ObjectSink
 
     changed = asyncio.Event()
@@ -36,7 +37,7 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
                 companion.credentials.revoke(key.partition(".")[2], min(int(valid_from), 1 << 62))
         changed.set()
 
-    sink, secrets = ObjectSink(heard), Resource("", "v1", "secrets", "Secret")
+    sink, secrets = ObjectSink(heard), SECRETS
     informer = Informer(companion.client, secrets, sink, namespace=NAMESPACE, field_selector=f"metadata.name={SECRET}")
     watching = asyncio.create_task(informer.run())
     try:
@@ -62,7 +63,7 @@ def _is_reported(config: Config, companion: Companion) -> bool:
 
 
 async def _follow_document(config: Config, companion: Companion, document: str) -> None:
-    from knarr.agent.node.status import NODES
+    from knarr.client.resources import NODES
 
     if document == rotation_state.own_document(config.paths.pki) and _is_reported(config, companion):
         return

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from knarr import _core
@@ -16,11 +16,11 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.files import kube_file
 from knarr.files.kube_file import OneOf, Required, Steps, Unsupported
+from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.cluster.config import Config
 
-Object = dict[str, Any]
 Problems = Iterator[tuple[Steps, str]]
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384")

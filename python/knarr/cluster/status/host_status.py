@@ -19,6 +19,7 @@ from knarr.cluster.status import audit_status, backup_status, login_status, mast
 from knarr.cluster.supervision import failures
 from knarr.cluster.supervision.supervisor import called, containerd_of, read_state
 from knarr.kits.system.process import Process
+from knarr.kits.text.timestamps import format_time
 
 FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
 START = "start it with `knarr up`"
@@ -228,7 +229,7 @@ def _expiry_dates(config: Config) -> dict[str, str]:
     dates = {}
     for path in sorted(config.paths.pki.glob("*.crt")):
         with suppress(Refusal, OSError):
-            dates[path.stem] = f"{host_certificates.read_certificate(path).not_valid_after_utc:%Y-%m-%dT%H:%M:%SZ}"
+            dates[path.stem] = format_time(host_certificates.read_certificate(path).not_valid_after_utc)
     return dict(sorted(dates.items(), key=lambda item: item[1]))
 
 

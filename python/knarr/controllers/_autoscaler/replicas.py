@@ -18,7 +18,8 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
-from knarr.controllers.runtime.objects import condition, parse_time
+from knarr.controllers.runtime.objects import condition
+from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds
 
@@ -73,7 +74,7 @@ def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str
     for one in metrics:
         containers = [each for each in one.get("containers") or () if not container or each["name"] == container]
         amounts = [(each.get("usage") or {}).get(resource) for each in containers]
-        at = parse_time(one.get("timestamp"))
+        at = time_or_none(one.get("timestamp"))
         if amounts and None not in amounts and at is not None:
             total = sum(Quantity(amount).milli for amount in amounts if amount is not None)
             found[one["metadata"]["name"]] = Usage(total, at, _duration(one.get("window", "")))
@@ -151,8 +152,8 @@ def _grouped(
 
 def _starts(status: Object, usage: Usage, now: datetime) -> bool:
     """Whether a pod's CPU usage still belongs to its start."""
-    found, started = condition(status.get("conditions"), "Ready"), parse_time(status.get("startTime"))
-    since = parse_time(found.get("lastTransitionTime")) if found else None
+    found, started = condition(status.get("conditions"), "Ready"), time_or_none(status.get("startTime"))
+    since = time_or_none(found.get("lastTransitionTime")) if found else None
     if found is None or started is None or since is None:
         return True
     unready = found["status"] == "False"

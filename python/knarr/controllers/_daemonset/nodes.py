@@ -10,8 +10,9 @@ from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import DAEMON_SETS
 from knarr.controllers._pods import available_in, pod_of
-from knarr.controllers.runtime.objects import DAEMON_SETS, controller_reference
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.pods import Placement, daemon_spec
 
 REVISION: Final = "controller-revision-hash"

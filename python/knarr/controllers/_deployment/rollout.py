@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.controllers._annotations import number
 from knarr.controllers._deployment.template import equivalent, template_key
-from knarr.controllers.runtime.objects import parse_time
+from knarr.kits.text.timestamps import time_or_none
 
 REVISION: Final = "deployment.kubernetes.io/revision"
 HISTORY: Final = "deployment.kubernetes.io/revision-history"
@@ -291,5 +291,5 @@ def removable(deployment: Deployment, old: list[ReplicaSet]) -> list[ReplicaSet]
 
 def seconds_left(time: str | None, deadline: int, now: datetime) -> float:
     """Seconds until a deadline that started at `time`; 0 if it is over or the time is unknown."""
-    since = parse_time(time)
+    since = time_or_none(time)
     return max(0.0, deadline - (now - since).total_seconds()) if since else 0.0

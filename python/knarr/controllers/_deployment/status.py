@@ -10,7 +10,8 @@ from typing import Final
 
 from knarr.client.protocol import Object
 from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, by_age, min_available, seconds_left
-from knarr.controllers.runtime.objects import condition, condition_set, format_time, parse_time
+from knarr.controllers.runtime.objects import condition, condition_set
+from knarr.kits.text.timestamps import format_time, time_or_none
 
 _DONE: Final = "NewReplicaSetAvailable"
 _LATE: Final = "ProgressDeadlineExceeded"
@@ -114,7 +115,7 @@ def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object 
     """The failure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
     for row in sorted(by_age(sets), key=lambda row: row.name != new):
         if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
-            since = parse_time(found.get("lastTransitionTime")) or now
+            since = time_or_none(found.get("lastTransitionTime")) or now
             words = (found.get("status", ""), found.get("reason", ""), found.get("message", ""))
             return new_condition("ReplicaFailure", *words, since)
     return None

@@ -11,9 +11,9 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object, Resource
+from knarr.client.resources import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
 from knarr.controllers._discovery import find_resource, has_scale
 from knarr.controllers.runtime.declare import Question, Views, Watch
-from knarr.controllers.runtime.objects import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
 
 
 class Scaled(NamedTuple):

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Protocol
 
 from knarr.client.protocol import Object
-from knarr.controllers.runtime.objects import format_time
+from knarr.kits.text.timestamps import format_time
 
 
 class Target(Protocol):

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from knarr.controllers._job.pods import Detail, Outcome, Pod
-from knarr.controllers.runtime.objects import parse_time
+from knarr.kits.text.timestamps import time_or_none
 
 _FIRST: Final = timedelta(seconds=10)
 _MAX: Final = timedelta(minutes=10)
@@ -25,12 +25,12 @@ def ended_at(pod: Detail, outcome: Outcome) -> datetime:
     states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]
     if pod.phase in ("Succeeded", "Failed") and pod.ended_at and all("terminated" in state for state in states):
         # Times in the same format can be compared as text.
-        return parse_time(max(pod.ended_at, pod.init_ended_at or "")) or _NEVER
-    unready = parse_time(pod.ready_since) if pod.ready == "False" else None
-    deleted = parse_time(pod.deleted)
+        return time_or_none(max(pod.ended_at, pod.init_ended_at or "")) or _NEVER
+    unready = time_or_none(pod.ready_since) if pod.ready == "False" else None
+    deleted = time_or_none(pod.deleted)
     if deleted is not None:
         deleted -= timedelta(seconds=min(pod.grace or 0, _GRACE_SECONDS_MAX))
-    return unready or deleted or parse_time(pod.created) or _NEVER
+    return unready or deleted or time_or_none(pod.created) or _NEVER
 
 
 def wait(failures: int, last: datetime, now: datetime) -> float:

@@ -20,12 +20,13 @@ from functools import cached_property
 from typing import Any, Final, Literal
 
 from knarr.client.protocol import Object
+from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.indexes import Intervals
-from knarr.controllers._job.pods import JOBS, TRACKING, Detail, Job, Outcome, Pod, failures
+from knarr.controllers._job.pods import TRACKING, Detail, Job, Outcome, Pod, failures
 from knarr.controllers.runtime.declare import Lens
-from knarr.controllers.runtime.objects import PODS, format_time
 from knarr.controllers.runtime.plan import Event, Write, reference
+from knarr.kits.text.timestamps import format_time
 
 # How many pods one plan counts; meanwhile their uids are in the status. For a large Job it is more, so that the number
 # of reconciles stays small: 5,000 of 100,000, which takes 200 kB.

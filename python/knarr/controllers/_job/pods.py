@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, NamedTuple
 
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import JOBS
 from knarr.controllers import _annotations
-from knarr.controllers.runtime.objects import controller_reference, parse_time
+from knarr.controllers.runtime.objects import controller_reference
+from knarr.kits.text.timestamps import time_or_none
 
-JOBS: Final = Resource("batch", "v1", "jobs", "Job")
 #: On a pod as long as its end is not counted.
 TRACKING: Final = "batch.kubernetes.io/job-tracking"
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
@@ -130,7 +131,7 @@ def value(pod: Detail) -> tuple[Any, ...]:
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
 
     def newer(time: str | None) -> float:
-        parsed = parse_time(time)
+        parsed = time_or_none(time)
         return -parsed.timestamp() if parsed else float("-inf")
 
     ready = pod.ready == "True"

@@ -12,9 +12,9 @@ from typing import Final
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import PODS
 from knarr.controllers._job.pods import Pod
 from knarr.controllers.runtime.declare import Question, Views
-from knarr.controllers.runtime.objects import PODS
 
 _READS_MAX: Final = 50  # pods per reconcile
 

@@ -12,12 +12,13 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
 from knarr.controllers._ownership import adoptable, beside
 from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers._statefulset.pods import Member, StatefulSet, ordinal_of
 from knarr.controllers.runtime.declare import Outdated, Question, Views
-from knarr.controllers.runtime.objects import CLAIMS, PODS, STATEFUL_SETS, controller_reference
+from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Event, Write, reference
 
 TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
@@ -77,14 +78,19 @@ def missing(views: Views, found: StatefulSet, member: Member, group: int) -> lis
             owners.append(found.reference())
         if owners:
             metadata["ownerReferences"] = owners
-        body = {"apiVersion": "v1", "kind": CLAIMS.kind, "metadata": metadata, "spec": template["spec"]}
+        body = {
+            "apiVersion": "v1",
+            "kind": PERSISTENT_VOLUME_CLAIMS.kind,
+            "metadata": metadata,
+            "spec": template["spec"],
+        }
         of = f"Pod {member.name} in StatefulSet {found.name}"
         made = Event(regarding, "SuccessfulCreate", f"create Claim {name} {of} success")
         failed = Event(regarding, "FailedCreate", f"create Claim {name} for {of} failed error: {{error}}", "Warning")
         writes.append(
             Write(
                 "create",
-                CLAIMS,
+                PERSISTENT_VOLUME_CLAIMS,
                 found.namespace,
                 body=body,
                 group=group,
@@ -216,7 +222,7 @@ def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:
     return [
         Write(
             "patch",
-            CLAIMS,
+            PERSISTENT_VOLUME_CLAIMS,
             claim.namespace,
             claim.name,
             {"metadata": {"ownerReferences": [*owners, *gone]}},

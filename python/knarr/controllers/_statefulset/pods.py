@@ -11,8 +11,9 @@ from itertools import islice
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import STATEFUL_SETS
 from knarr.controllers._pods import pod_of
-from knarr.controllers.runtime.objects import STATEFUL_SETS, controller_reference
+from knarr.controllers.runtime.objects import controller_reference
 
 REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers.runtime.declare import Views
-from knarr.controllers.runtime.objects import CLAIMS, VOLUMES
 from knarr.controllers.runtime.plan import Write
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
@@ -154,7 +154,7 @@ def controller_uid(owners: list[Object] | None) -> str:
 
 def claim_is_gone(volume: Volume) -> Write:
     """Stops a plan if the server still has the volume's claim. The view of claims may be behind that of volumes."""
-    return Write("absent", CLAIMS, *volume.claim_key, uid=volume.claim_uid, missing_ok=True)
+    return Write("absent", PERSISTENT_VOLUME_CLAIMS, *volume.claim_key, uid=volume.claim_uid, missing_ok=True)
 
 
 def claim_is_unchanged(claim: Claim) -> Write:
@@ -165,13 +165,22 @@ def claim_is_unchanged(claim: Claim) -> Write:
 def patch_claim(claim: Claim, body: Object, group: int = 0) -> Write:
     """Fails if the claim has changed since it was read."""
     return Write(
-        "patch", CLAIMS, claim.namespace, claim.name, body, uid=claim.uid, revision=claim.revision, group=group
+        "patch",
+        PERSISTENT_VOLUME_CLAIMS,
+        claim.namespace,
+        claim.name,
+        body,
+        uid=claim.uid,
+        revision=claim.revision,
+        group=group,
     )
 
 
 def patch_volume(volume: Volume, body: Object, group: int = 0) -> Write:
     """Fails if the volume has changed since it was read."""
-    return Write("patch", VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=group)
+    return Write(
+        "patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=group
+    )
 
 
 def withdraw_node(claim: Claim) -> Write:

@@ -17,12 +17,12 @@ from knarr.client.errors import AlreadyExists, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.impersonation import without_impersonation
 from knarr.client.kubeconfig import Connection
-from knarr.client.protocol import Object, Resource
+from knarr.client.protocol import Object
+from knarr.client.resources import NAMESPACES, SERVICE_ACCOUNTS
+from knarr.kits.text.timestamps import parse_time
 
 _log = logging.getLogger(__name__)
 
-SERVICE_ACCOUNTS: Final = Resource("", "v1", "serviceaccounts", "ServiceAccount")
-_NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 _NAMESPACE: Final = "kube-system"
 _TOKEN_SECONDS: Final = 3600
 _RETRY: Final = 5.0  # seconds
@@ -71,7 +71,7 @@ class Credentials:
             await self._make(account)
             answer = await self._ask(account, request)
         status = answer["status"]
-        expires = datetime.fromisoformat(status["expirationTimestamp"])
+        expires = parse_time(status["expirationTimestamp"])
         return status["token"], max(10.0, (expires - datetime.now(expires.tzinfo)).total_seconds())
 
     async def _ask(self, account: str, request: Object) -> Object:
@@ -86,7 +86,7 @@ class Credentials:
             return
         except NotFound:
             try:
-                await self._client.create(_NAMESPACES, namespace)
+                await self._client.create(NAMESPACES, namespace)
             except AlreadyExists:
                 _log.info("another client has created the namespace", extra={"namespace": _NAMESPACE})
             await self._client.create(SERVICE_ACCOUNTS, body, _NAMESPACE)

@@ -17,11 +17,12 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
-from knarr.client.protocol import Client, Object, Resource
+from knarr.client.protocol import Client, Object
+from knarr.client.resources import LEASES
+from knarr.kits.text.timestamps import format_micro_time
 
 _log = logging.getLogger(__name__)
 
-LEASES: Final = Resource("coordination.k8s.io", "v1", "leases", "Lease")
 _NAMESPACE: Final = "kube-system"
 _DURATION: Final = 15  # seconds
 _RENEW_DEADLINE: Final = 10.0  # seconds
@@ -125,7 +126,7 @@ class Election:
             await self._client.update(LEASES, self._name, lease, _NAMESPACE)
 
     async def _try(self) -> bool:
-        now, sent = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ"), time.monotonic()
+        now, sent = format_micro_time(datetime.now(UTC)), time.monotonic()
         try:
             async with asyncio.timeout(_RENEW_DEADLINE / 2):
                 if not await self._take(now):

@@ -7,8 +7,8 @@ import math
 from dataclasses import dataclass, field
 from typing import Final
 
+from knarr.client.resources import NAMESPACES
 from knarr.controllers.runtime.declare import Controller
-from knarr.controllers.runtime.objects import NAMESPACES
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 
 FREE_SECONDS: Final = 0.005

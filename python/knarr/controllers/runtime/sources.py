@@ -18,8 +18,8 @@ from knarr.client.errors import ApiError
 from knarr.client.follow import Follower
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Resource
+from knarr.client.resources import API_SERVICES, CUSTOM_RESOURCE_DEFINITIONS
 from knarr.controllers.runtime.declare import META_PATHS, ApiService, Catalog, Lens, Meta, paths_of
-from knarr.controllers.runtime.objects import API_SERVICES, DEFINITIONS
 from knarr.controllers.runtime.plan import Event, reference
 
 _log = logging.getLogger(__name__)
@@ -107,7 +107,10 @@ class CatalogSources:
     async def run(self) -> None:
         with contextlib.ExitStack() as subscriptions:
             # A custom kind or an aggregated API is served when a condition says so.
-            for resource, fields in ((DEFINITIONS, ["status.conditions"]), (API_SERVICES, paths_of(ApiService))):
+            for resource, fields in (
+                (CUSTOM_RESOURCE_DEFINITIONS, ["status.conditions"]),
+                (API_SERVICES, paths_of(ApiService)),
+            ):
                 if source := self._shared.get(resource):
                     subscription = source.view.subscribe("itself", fields)
                     source.read(subscription, lambda keys: self._changed.set())
@@ -152,10 +155,10 @@ class CatalogSources:
         return frozenset(row.uid for row in rows if row.service)
 
     async def _report(self, resource: Resource, message: str) -> None:
-        definitions = self._shared.get(DEFINITIONS)
+        definitions = self._shared.get(CUSTOM_RESOURCE_DEFINITIONS)
         row = definitions.meta.get("", resource.group_resource) if definitions else None
         if row is not None:
-            regarding = reference(DEFINITIONS, "", row.name, row.uid)
+            regarding = reference(CUSTOM_RESOURCE_DEFINITIONS, "", row.name, row.uid)
             await self._on_unlisted(Event(regarding, "ListFailed", message, "Warning"))
 
     async def _follow(self, resources: Sequence[tuple[Resource, frozenset[str]]]) -> dict[Resource, str]:

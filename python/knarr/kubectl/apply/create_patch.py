@@ -21,11 +21,10 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import product
 from typing import Any, Final, NamedTuple
 
+from knarr.kits.objects import Object
 from knarr.kubectl.apply.patch_schema import Rule, Schema, UnknownField
 from knarr.kubectl.errors import CommandError
 from knarr.values import merged
-
-Object = dict[str, Any]
 
 _ORDER: Final = "$setElementOrder/"
 _DELETE: Final = "$deleteFromPrimitiveList/"

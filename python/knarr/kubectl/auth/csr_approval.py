@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from knarr.client.errors import ApiError, Conflict
+from knarr.kits.text.timestamps import format_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -74,7 +75,7 @@ def _add(session: Session, place: Place, verb: str, condition: str) -> None:
                 "status": "True",
                 "reason": f"Kubectl{verb.capitalize()}",
                 "message": f"This CSR was {condition.lower()} by kubectl certificate {verb}.",
-                "lastUpdateTime": f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}",
+                "lastUpdateTime": format_time(datetime.now(UTC)),
             }
             status["conditions"] = [*conditions, new]
         try:

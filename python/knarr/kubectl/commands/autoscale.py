@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS
 from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
@@ -15,8 +14,6 @@ from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
-
-_SCALERS: Final = Resource("autoscaling", "v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler")
 
 
 def _autoscale(session: Session, line: Line) -> None:
@@ -46,8 +43,10 @@ def _autoscale(session: Session, line: Line) -> None:
         spec |= {"minReplicas": flags.min} if flags.min > 0 else {}
         spec |= {"maxReplicas": flags.max} | ({"metrics": metrics} if metrics else {})
         status = {"desiredReplicas": 0, "currentMetrics": None}
-        scaler = draft(session, _SCALERS, metadata(flags.name or name), spec=spec, status=status)
-        create(session, _SCALERS, scaler, done="created" if dry_run(flags) == "client" else "autoscaled")
+        scaler = draft(session, HORIZONTAL_POD_AUTOSCALERS, metadata(flags.name or name), spec=spec, status=status)
+        create(
+            session, HORIZONTAL_POD_AUTOSCALERS, scaler, done="created" if dry_run(flags) == "client" else "autoscaled"
+        )
 
     if not for_each(session, line, autoscale):
         raise CommandError("no objects passed to autoscale")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from datetime import datetime
 
+from knarr.kits.text.timestamps import parse_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import age
 from knarr.kubectl.errors import CommandError
@@ -65,7 +66,7 @@ def _is_wanted(session: Session, event: Object) -> bool:
 
 def _time(event: Object) -> datetime:
     text = (event.get("series") or {}).get("lastObservedTime") or event.get("lastTimestamp") or event.get("eventTime")
-    return datetime.fromisoformat(text or "0001-01-01T00:00:00Z")
+    return parse_time(text or "0001-01-01T00:00:00Z")
 
 
 def _table(session: Session) -> Printer:

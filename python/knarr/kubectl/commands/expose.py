@@ -5,19 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Final
 
+from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import (
-    OVERRIDES,
-    SERVICES,
-    create,
-    draft,
-    metadata,
-    number_or_name,
-    overridden,
-    pairs,
-)
+from knarr.kubectl.generators.objects import OVERRIDES, create, draft, metadata, number_or_name, overridden, pairs
 from knarr.kubectl.printers.output import DRY_RUN, PRINT
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.wire import each
 from knarr.client.workloads import DEFAULT_CONTAINER, by_logging, container_named, first_container
+from knarr.kits.text.timestamps import format_time, parse_time
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -101,7 +101,7 @@ def _params(flags: Flags) -> dict[str, str]:
 def _since_time(text: str) -> str:
     try:
         if _TIME.fullmatch(text):
-            return datetime.fromisoformat(text).astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+            return format_time(parse_time(text))
     except ValueError:
         pass
     raise CommandError(f'parsing time "{text}" as "2006-01-02T15:04:05Z07:00": cannot parse "{text}" as "2006"')

@@ -6,11 +6,11 @@ import re
 from dataclasses import replace
 from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import PODS, SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import OVERRIDES, SERVICES, draft, made_printer, metadata, overridden, pairs, send
+from knarr.kubectl.generators.objects import OVERRIDES, draft, made_printer, metadata, overridden, pairs, send
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
@@ -19,8 +19,6 @@ from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
 from knarr.kubectl.session import Object, Session
 from knarr.kubectl.workloads.pods import running_timeout
 from knarr.values import variable
-
-_PODS: Final = Resource("", "v1", "pods", "Pod")
 
 _PART: Final = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
 _LABEL: Final = "(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])"
@@ -58,7 +56,7 @@ def _run(session: Session, line: Line) -> None:
     attached = flags.attach if flags.is_given("attach") else flags.stdin
     _check_attached(line, attached=attached)
     show = made_printer(session, "created")
-    pod = send(session, _PODS, overridden(_pod(session, line), flags))
+    pod = send(session, PODS, overridden(_pod(session, line), flags))
     if flags.expose:
         show(send(session, SERVICES, _service(session, line)))
         if flags.output == "yaml":
@@ -102,7 +100,7 @@ def _pod(session: Session, line: Line) -> Object:
         container["tty"] = True
     spec = {"containers": [container], "restartPolicy": flags.restart or "Always", "dnsPolicy": "ClusterFirst"}
     meta = metadata(name, labels=_labels(flags, name), annotations=_annotations(flags))
-    return draft(session, _PODS, meta, spec=spec, status={})
+    return draft(session, PODS, meta, spec=spec, status={})
 
 
 def _service(session: Session, line: Line) -> Object:

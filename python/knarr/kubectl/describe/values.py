@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from knarr.kits.text.human_time import duration as duration
+from knarr.kits.text.timestamps import parse_time
 
 _APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 _ANNOTATION_WIDTH: Final = 140
@@ -24,7 +25,7 @@ def titled(value: bool | None) -> str:
 
 
 def parsed(time: str) -> datetime:
-    return datetime.fromisoformat(time).astimezone()
+    return parse_time(time).astimezone()
 
 
 def written(time: str | None) -> str:

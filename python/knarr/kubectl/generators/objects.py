@@ -20,8 +20,6 @@ from knarr.kubectl.resource.local_patch import patched
 from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
-SERVICES: Final = Resource("", "v1", "services", "Service")
-
 #: Flags of every generator.
 CREATE: Final = (
     *PRINT,

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr.client.discovery import Served
 from knarr.client.errors import ApiError, BadRequest, NotFound
-from knarr.client.protocol import Resource
+from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import SUFFIXES, flatten, manifest_files
 from knarr.files.documents import documents as read_documents
@@ -35,7 +35,6 @@ ALL: Final = Flag("all", "All objects of the kinds in the namespace.", default=F
 ALL_NAMESPACES: Final = Flag("all-namespaces", "Objects of all namespaces.", default=False, short="A")
 
 _JSON_TYPES: Final = {bool: "bool", int: "number", float: "number", str: "string", list: "array", dict: "object"}
-_NAMESPACES: Final = Resource("", "v1", "namespaces", "Namespace", namespaced=False)
 MISSING: Final = """You must provide one or more resources by argument or filename.
 Example resource specifications include:
    '-f rsrc.yaml'
@@ -342,7 +341,7 @@ def get(
     except NotFound:
         if place.namespace not in ("", "default"):
             try:
-                session.get(_NAMESPACES.path(name=place.namespace))
+                session.get(NAMESPACES.path(name=place.namespace))
             except NotFound:
                 raise
             except ApiError:  # a user may not be allowed to read it

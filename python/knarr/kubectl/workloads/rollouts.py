@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import CONTROLLER_REVISIONS, REPLICA_SETS
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Place, Session
@@ -20,8 +20,6 @@ HASH: Final = "pod-template-hash"
 
 #: Kinds that run pods, but have no revisions.
 _OTHERS: Final = ("CronJob", "Job", "Pod", "ReplicaSet", "ReplicationController")
-_REPLICA_SETS: Final = Resource("apps", "v1", "replicasets", "ReplicaSet")
-_REVISIONS: Final = Resource("apps", "v1", "controllerrevisions", "ControllerRevision")
 
 
 def check(line: Line) -> None:
@@ -145,7 +143,7 @@ class Revision(NamedTuple):
 
 def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
     """From the oldest to the newest. Raises ApiError."""
-    resource = _REPLICA_SETS if item["kind"] == "Deployment" else _REVISIONS
+    resource = REPLICA_SETS if item["kind"] == "Deployment" else CONTROLLER_REVISIONS
     query = {"labelSelector": selector_text(item["spec"]["selector"])}
     found = session.get(resource.path(place.namespace), query).get("items") or []
     typed = {"kind": resource.kind, "apiVersion": resource.api_version}

@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from knarr.client import Client, Resource
+from knarr.client import Client
+from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
 from knarr.network.pod_routes.routes import VXLAN_PORT, Peer, peer_of
 from knarr.network.pod_routes.routing import Router
@@ -15,7 +16,6 @@ from knarr.network.services import Key
 from knarr.network.values import Warn
 from knarr.network.watches import Record, Watch
 
-NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
 FIELDS = ("spec.podCIDR", "spec.podCIDRs", "status.addresses")
 HINT = f"check the link with the node's address; tunnels need the module vxlan and UDP port {VXLAN_PORT}"
 

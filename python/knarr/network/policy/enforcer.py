@@ -11,7 +11,9 @@ import logging
 import socket
 from collections.abc import Iterator
 
-from knarr.client import ApiError, Client, Resource
+from knarr.client import ApiError, Client
+from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
+from knarr.kits.objects import Object
 from knarr.kits.tasks import Backoff, Latch
 from knarr.network.attachments import LocalPods
 from knarr.network.elements import Elements
@@ -24,14 +26,12 @@ from knarr.network.policy.policy_state import State
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.policy.scopes import Scope
 from knarr.network.reconcile import reconcile
-from knarr.network.services import Key, Object
+from knarr.network.services import Key
 from knarr.network.values import Warn
-from knarr.network.watches import NAMESPACES, Record, Watch
+from knarr.network.watches import Record, Watch
 
 log = logging.getLogger("knarr.network")
 
-POLICIES = Resource("networking.k8s.io", "v1", "networkpolicies", "NetworkPolicy")
-PODS = Resource("", "v1", "pods", "Pod")
 POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs")
 """What matters here, and can change."""
 SECURE_SECONDS_MAX = 30.0
@@ -65,7 +65,9 @@ class Enforcer:
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
         self._client, self._record, self._own_network = client, record, own_network
         self._has_applied = False
-        self.policies = Watch(client, POLICIES, record, changed, state.put_policy, state.remove_policy, pacer=Pacer())
+        self.policies = Watch(
+            client, NETWORK_POLICIES, record, changed, state.put_policy, state.remove_policy, pacer=Pacer()
+        )
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
         self.pods = Watch(
@@ -179,7 +181,7 @@ class Enforcer:
     async def _missing_policy(self, namespace: str) -> str:
         """Why the watch may lack a policy of the namespace; "" if it has all."""
         try:
-            listed = await self._client.list(POLICIES, namespace)
+            listed = await self._client.list(NETWORK_POLICIES, namespace)
         except ApiError as error:
             return f"they cannot be listed: {error}"
         for meta in (item["metadata"] for item in listed["items"]):

@@ -22,8 +22,9 @@ from dataclasses import dataclass
 from hashlib import sha256
 from ipaddress import IPv4Address, IPv4Network
 from itertools import product
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
+from knarr.kits.objects import Object
 from knarr.network.policy.label_selector import LabelSelector
 from knarr.network.values import (
     Warn,
@@ -36,7 +37,6 @@ from knarr.network.values import (
     parse_protocol,
 )
 
-Object = dict[str, Any]
 PodKey = tuple[str, ...]
 """Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
 INGRESS, EGRESS = "ingress", "egress"

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from knarr.kits.objects import Object
 from knarr.network.elements import Chain, Desired, Elements
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS, Pacer
 from knarr.network.policy.peer_sets import PeerSets, discard
@@ -27,7 +28,7 @@ from knarr.network.policy.policies import (
     policy_of,
 )
 from knarr.network.policy.scopes import NAMESPACE_SCOPES_MAX, Scope, reduced, scopes_in
-from knarr.network.services import Key, Object
+from knarr.network.services import Key
 from knarr.network.values import Warn, ignore
 
 NAMESPACE_RULES_MAX = 10_000

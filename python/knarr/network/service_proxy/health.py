@@ -18,6 +18,7 @@ from http import HTTPStatus
 from typing import Any
 
 from knarr.kits import prometheus
+from knarr.kits.text.timestamps import format_time
 from knarr.network.service_proxy import metrics
 from knarr.network.services import Backends, Key
 
@@ -162,7 +163,7 @@ def _status_response(path: bytes) -> bytes:
 
 
 def _now() -> str:
-    return datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return format_time(datetime.now(UTC))
 
 
 def _status(good: bool) -> HTTPStatus:

@@ -8,12 +8,12 @@ import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from knarr.client.events import Event
+from knarr.kits.objects import Object
 from knarr.network.dns import LISTEN_PORTS
 from knarr.network.linux.listeners import Socket, listeners, local_addresses
 from knarr.network.pod_routes.routes import VXLAN_PORT
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT
 from knarr.network.service_proxy.port_owners import Host, Port
-from knarr.network.services import Object
 from knarr.network.values import CANONICAL_IPV4
 from knarr.network.watches import REASON, Record
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from datetime import datetime
 from typing import Any, Final
 
 from knarr.kits.prometheus import Histogram, exponential
+from knarr.kits.text.timestamps import parse_time
 
 TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 _FAMILY: Final = "IPv4"
@@ -44,7 +44,7 @@ class SyncTimer:
         metadata = item["metadata"]
         key = metadata["namespace"], metadata["name"]
         with suppress(ValueError, OverflowError):  # users may write the annotation
-            changed = datetime.fromisoformat((metadata.get("annotations") or {}).get(TRIGGER_TIME, "")).timestamp()
+            changed = parse_time((metadata.get("annotations") or {}).get(TRIGGER_TIME, "")).timestamp()
             if self._latest.get(key, self._started) < changed <= time.time():
                 self._latest[key] = changed
                 self._pending.setdefault(key, changed)

@@ -13,7 +13,9 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from knarr.client import Client, Resource
+from knarr.client import Client
+from knarr.client.resources import ENDPOINT_SLICES, NAMESPACES, SERVICES
+from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.pacing import Alarm, Pacer, run_in_turns
@@ -23,14 +25,12 @@ from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPo
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.metrics import SyncTimer
 from knarr.network.service_proxy.service_state import Names, State
-from knarr.network.services import Key, Object, addresses_of
+from knarr.network.services import Key, addresses_of
 from knarr.network.values import Warn, ignore
-from knarr.network.watches import NAMESPACES, Record, Watch
+from knarr.network.watches import Record, Watch
 
 log = logging.getLogger("knarr.network")
 
-SERVICES = Resource("", "v1", "services", "Service")
-SLICES = Resource("discovery.k8s.io", "v1", "endpointslices", "EndpointSlice")
 ZONE_LABEL = "topology.kubernetes.io/zone"
 BUSY_GATHER_SECONDS = 0.06
 """Most of a round's cost is the same for one change as for several."""
@@ -69,7 +69,9 @@ class Proxy:
         self.services = Watch(
             client, SERVICES, record, self.changed, state.put_service, state.remove_service, pacer=Pacer()
         )
-        self.slices = Watch(client, SLICES, record, self.changed, self._put_slice, self._remove_slice, pacer=Pacer())
+        self.slices = Watch(
+            client, ENDPOINT_SLICES, record, self.changed, self._put_slice, self._remove_slice, pacer=Pacer()
+        )
         self._informers = [self.services.informer, self.slices.informer]
         if names:
             namespaces = Watch(

@@ -12,15 +12,16 @@ from collections.abc import Callable, Mapping
 from ipaddress import IPv4Network
 from typing import Any
 
-from knarr.client import Client, Resource
+from knarr.client import Client
+from knarr.client.resources import SERVICE_CIDRS
+from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch
 from knarr.network.linux.links import LINK, ip, links
 from knarr.network.reconcile import CHECK_SECONDS, reconcile
-from knarr.network.services import Key, Object
+from knarr.network.services import Key
 from knarr.network.values import Warn, parse_each, parse_network
 from knarr.network.watches import Record, Watch
 
-SERVICE_CIDRS = Resource("networking.k8s.io", "v1", "servicecidrs", "ServiceCIDR", namespaced=False)
 ELSEWHERE = "192.0.2.1"  # an address for documentation, which only a default route leads to
 METRIC = "65535"  # a route that the administrator adds wins
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv4Network
 from typing import Protocol
 
+from knarr.kits.objects import Object
 from knarr.kits.tasks import describe_error
 from knarr.network.elements import Desired, Elements, Numbering, elements_of
 from knarr.network.linux.listeners import Socket
@@ -22,7 +23,7 @@ from knarr.network.service_proxy.service_limits import (
     Shares,
     fit,
 )
-from knarr.network.services import Backends, Key, Object, Service, Slice, service_of, slice_of
+from knarr.network.services import Backends, Key, Service, Slice, service_of, slice_of
 from knarr.network.values import Warn
 
 log = logging.getLogger("knarr.network")

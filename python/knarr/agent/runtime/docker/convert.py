@@ -11,10 +11,10 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from datetime import datetime
 from typing import Any
 
 from knarr.containerd import full_name
+from knarr.kits.text.timestamps import parse_nanoseconds
 
 from .. import (
     CgroupDriver,
@@ -306,11 +306,7 @@ def nanoseconds(text: str) -> int:
     """Docker's time in RFC 3339 with up to nine digits; the year 1 means never."""
     if text.startswith("0001-") or not text:
         return 0
-    whole, _, rest = text.partition(".")
-    digits = rest.rstrip("Z").partition("+")[0].partition("-")[0] if rest else ""
-    zone = "+00:00" if text.endswith("Z") else text[-6:]
-    seconds = datetime.fromisoformat(whole.rstrip("Z")[:19] + zone).timestamp()
-    return int(seconds) * 1_000_000_000 + int(digits.ljust(9, "0") or 0)
+    return parse_nanoseconds(text)
 
 
 def _given(labels: Mapping[str, str]) -> dict[str, str]:

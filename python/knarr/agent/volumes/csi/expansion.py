@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from knarr.client import Resource
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.kits.text.quantity import amount, whole
 
 from ...pods.observed import timestamp
@@ -21,8 +21,6 @@ from ..base import Context, VolumeError
 from .driver import DriverError
 from .manager import CsiManager
 
-CLAIMS = Resource("", "v1", "persistentvolumeclaims", "PersistentVolumeClaim")
-VOLUMES = Resource("", "v1", "persistentvolumes", "PersistentVolume", namespaced=False)
 NOT_REQUIRED = "volume.kubernetes.io/node-expansion-not-required"
 _CONDITIONS = ("Resizing", "FileSystemResizePending", "ControllerResizeError", "NodeResizeError")
 _INFEASIBLE = ("InvalidArgument", "OutOfRange", "NotFound")
@@ -40,11 +38,13 @@ class Expansion:
     async def run(self, expand: Callable[[int], Awaitable[None]]) -> None:
         """expand(bytes): calls the driver. Raises ApiError, VolumeError."""
         client = self._manager.client
-        claim = await client.get(CLAIMS, self._claim, self._context.pod["metadata"]["namespace"])
+        claim = await client.get(PERSISTENT_VOLUME_CLAIMS, self._claim, self._context.pod["metadata"]["namespace"])
         status = claim["status"]
         reported = whole(amount(status.get("capacity"), "storage"))
         self._size_bytes = self._size_bytes or reported
-        size = status.get("allocatedResources") or (await client.get(VOLUMES, self._volume))["spec"]["capacity"]
+        size = (
+            status.get("allocatedResources") or (await client.get(PERSISTENT_VOLUMES, self._volume))["spec"]["capacity"]
+        )
         size_bytes = whole(amount(size, "storage"))
         if size_bytes <= self._size_bytes or self._rejected_online or not _is_for_this_node(claim, size_bytes):
             return
@@ -90,7 +90,9 @@ class Expansion:
     async def _update(self, claim: Mapping[str, Any], **status: Any) -> dict[str, Any]:
         metadata = claim["metadata"]
         body = {"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status}
-        return await self._manager.client.patch(CLAIMS, self._claim, body, metadata["namespace"], subresource="status")
+        return await self._manager.client.patch(
+            PERSISTENT_VOLUME_CLAIMS, self._claim, body, metadata["namespace"], subresource="status"
+        )
 
 
 def _stage(claim: Mapping[str, Any]) -> str:

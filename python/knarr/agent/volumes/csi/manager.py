@@ -18,8 +18,9 @@ from pathlib import Path
 from typing import Any
 from weakref import WeakValueDictionary
 
-from knarr.client import ApiError, Resource
+from knarr.client import ApiError
 from knarr.client.protocol import Client
+from knarr.client.resources import NODES, VOLUME_ATTACHMENTS
 from knarr.kits.tasks import Latch, TaskSet, report_healthy
 from knarr.kits.text.csi_names import attachment_name, unique_name
 
@@ -28,11 +29,10 @@ from ..base import VolumeError
 from ..disk_queue import in_disk_thread
 from . import records
 from .driver import Driver, DriverError
-from .node_info import NODE_IDS, NODES, announce
+from .node_info import NODE_IDS, announce
 from .records import Record
 from .registry import Registry
 
-ATTACHMENTS = Resource("storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", namespaced=False)
 DRIVER_SECONDS = 5.0
 """How long a pod waits for its driver's registration before that is reported as a failure."""
 ATTACH_SECONDS = 120.0
@@ -131,7 +131,7 @@ class CsiManager:
             await self._wait_until(is_listed, ATTACH_SECONDS)
             if not is_listed():
                 raise VolumeError("the volume is not attached to this node yet")
-            attachment = await self.client.get(ATTACHMENTS, attachment_name(*record.volume, self.node_name))
+            attachment = await self.client.get(VOLUME_ATTACHMENTS, attachment_name(*record.volume, self.node_name))
         except ApiError as error:
             raise VolumeError(f"cannot confirm that the volume is attached: {error}") from None
         status = attachment.get("status") or {}

@@ -9,14 +9,13 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.client import NotFound, Resource
+from knarr.client import NotFound
 from knarr.client.protocol import Client
+from knarr.client.resources import CSI_NODES, NODES
 
 from ..base import VolumeError
 from .driver import Driver
 
-NODES = Resource("", "v1", "nodes", "Node", namespaced=False)
-CSI_NODES = Resource("storage.k8s.io", "v1", "csinodes", "CSINode", namespaced=False)
 NODE_IDS = "csi.volume.kubernetes.io/nodeid"
 _COUNT_MAX = 2**31 - 1
 

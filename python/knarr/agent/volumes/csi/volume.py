@@ -12,7 +12,8 @@ from base64 import b64decode, urlsafe_b64decode
 from collections.abc import Mapping
 from typing import Any
 
-from knarr.client import ApiError, NotFound, Resource
+from knarr.client import ApiError, NotFound
+from knarr.client.resources import CSI_DRIVERS, SECRETS
 from knarr.kits.text.csi_names import digest
 
 from ...host import mounts
@@ -23,8 +24,6 @@ from . import records, statistics
 from .expansion import Expansion
 from .records import Record
 
-DRIVERS = Resource("storage.k8s.io", "v1", "csidrivers", "CSIDriver", namespaced=False)
-SECRETS = Resource("", "v1", "secrets", "Secret")
 REFRESH_SECONDS = 60.0
 """How often a volume is published again if its driver requires that, and how often a new size is looked for. Nodes may
 not watch claims."""
@@ -137,7 +136,7 @@ class CsiVolume:
     async def _driver_settings(self, name: str) -> Mapping[str, Any]:
         """The spec of the CSIDriver object, which is optional for persistent volumes."""
         try:
-            settings: Mapping[str, Any] = (await self._manager.client.get(DRIVERS, name))["spec"]
+            settings: Mapping[str, Any] = (await self._manager.client.get(CSI_DRIVERS, name))["spec"]
         except NotFound:
             settings = {}
         mode, modes = "Persistent" if self._claim else "Ephemeral", settings.get("volumeLifecycleModes")

@@ -6,7 +6,7 @@ import base64
 import re
 from collections import Counter, defaultdict, deque
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 from knarr.declare import AGE, NAME, Column, Kind, Selectable, Subresource, steps
 from knarr.declare.kind import status
@@ -25,6 +25,8 @@ from knarr.declare.rules import (
     unique,
     when,
 )
+from knarr.kits.objects import Object
+from knarr.kits.text.timestamps import format_time
 
 _USAGES: Final = (
     "any",
@@ -53,7 +55,6 @@ _USAGES: Final = (
 )
 _DECIDED: Final = ("Approved", "Denied")
 
-Object = dict[str, Any]
 
 _RULES = (
     at("spec.usages", required()),
@@ -95,7 +96,7 @@ def _complete_conditions(request: Object, new: Object, old: Object | None) -> Ob
     conditions = (new.get("status") or {}).get("conditions")
     if not conditions:
         return None
-    now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    now = format_time(datetime.now(UTC))
     stored: defaultdict[str, deque[Object]] = defaultdict(deque)
     for one in ((old or {}).get("status") or {}).get("conditions") or ():
         stored[one.get("type", "")].append(one)

@@ -4,22 +4,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.protocol import Resource
-from knarr.kubectl.auth.rules import GROUP, ROLE, check, rules, targets, verbs
+from knarr.client.resources import CLUSTER_ROLES
+from knarr.kubectl.auth.rules import ROLE, check, rules, targets, verbs
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
-_ROLES: Final = Resource(GROUP, "v1", "clusterroles", "ClusterRole", namespaced=False)
 _URL_VERBS: Final = ("*", "get", "post", "put", "delete", "patch", "head", "options")
 
 
 def _cluster_role(session: Session, line: Line) -> None:
     name, flags = name_of(line), line.flags
     fields = _aggregation(flags) if flags.aggregation_rule else {"rules": _rules(session, flags)}
-    create(session, _ROLES, draft(session, _ROLES, metadata(name), **fields))
+    create(session, CLUSTER_ROLES, draft(session, CLUSTER_ROLES, metadata(name), **fields))
 
 
 def _aggregation(flags: Flags) -> Object:

@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import CLUSTER_ROLE_BINDINGS
 from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 
-_BINDINGS: Final = Resource(GROUP, "v1", "clusterrolebindings", "ClusterRoleBinding", namespaced=False)
-
 
 def _binding(session: Session, line: Line) -> None:
     name, flags = name_of(line), line.flags
     fields: Object = {"subjects": found} if (found := subjects(flags)) else {}
     fields["roleRef"] = {"apiGroup": GROUP, "kind": "ClusterRole", "name": flags.clusterrole}
-    item = draft(session, _BINDINGS, metadata(name), **fields)
-    create(session, _BINDINGS, item, "failed to create clusterrolebinding: ")
+    item = draft(session, CLUSTER_ROLE_BINDINGS, metadata(name), **fields)
+    create(session, CLUSTER_ROLE_BINDINGS, item, "failed to create clusterrolebinding: ")
 
 
 COMMAND = Command(

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import base64
-from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import CONFIG_MAPS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
@@ -13,8 +12,6 @@ from knarr.kubectl.generators import sources
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
 from knarr.values import config_key
-
-_CONFIG_MAPS: Final = Resource("", "v1", "configmaps", "ConfigMap")
 
 
 def _config_map(session: Session, line: Line) -> None:
@@ -36,10 +33,10 @@ def _config_map(session: Session, line: Line) -> None:
             binary[key] = base64.b64encode(value).decode()
     data, binary = dict(sorted(data.items())), dict(sorted(binary.items()))
     fields = ({"data": data} if data else {}) | ({"binaryData": binary} if binary else {})
-    item = draft(session, _CONFIG_MAPS, metadata(name), **fields)
+    item = draft(session, CONFIG_MAPS, metadata(name), **fields)
     if flags.append_hash:
         item["metadata"]["name"] = sources.with_hash(item, **{"data": data} | fields)
-    create(session, _CONFIG_MAPS, item, "failed to create configmap: ")
+    create(session, CONFIG_MAPS, item, "failed to create configmap: ")
 
 
 COMMAND = Command(

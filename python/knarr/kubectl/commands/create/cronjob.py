@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import CRON_JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Session
-
-_CRONJOBS: Final = Resource("batch", "v1", "cronjobs", "CronJob")
 
 
 def _cronjob(session: Session, line: Line) -> None:
     name, flags = name_of(line), line.flags
     pods = template([container(name, flags.image, line.words[1:])], restart=flags.restart or "OnFailure")
     spec = {"schedule": flags.schedule, "jobTemplate": {"metadata": metadata(name), "spec": {"template": pods}}}
-    item = draft(session, _CRONJOBS, metadata(name), spec=spec, status={})
-    create(session, _CRONJOBS, item, "failed to create cronjob: ")
+    item = draft(session, CRON_JOBS, metadata(name), spec=spec, status={})
+    create(session, CRON_JOBS, item, "failed to create cronjob: ")
 
 
 COMMAND = Command(

@@ -5,14 +5,13 @@ from __future__ import annotations
 import random
 from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import DEPLOYMENTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Session
 
-_DEPLOYMENTS: Final = Resource("apps", "v1", "deployments", "Deployment")
 _LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"  # of generated names: no vowels, so no words
 
 
@@ -32,8 +31,8 @@ def _deployment(session: Session, line: Line) -> None:
         "template": template(containers, labels=labels),
         "strategy": {},
     }
-    item = draft(session, _DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})
-    create(session, _DEPLOYMENTS, item, "failed to create deployment: ")
+    item = draft(session, DEPLOYMENTS, metadata(name, labels=labels), spec=spec, status={})
+    create(session, DEPLOYMENTS, item, "failed to create deployment: ")
 
 
 def container_name(image: str) -> str:

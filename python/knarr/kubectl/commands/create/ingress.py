@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import INGRESSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
 from knarr.kubectl.session import Object, Session
 
-_INGRESSES: Final = Resource("networking.k8s.io", "v1", "ingresses", "Ingress")
 _RULE: Final = re.compile(r"([\w*\-.]*)(/.*)=([\w\-]+):([\w\-]+)(,(tls)=?([\w\-]+)?)?", re.ASCII)
 
 
@@ -29,8 +28,8 @@ def _ingress(session: Session, line: Line) -> None:
     if found := rules(flags.rule):
         spec["rules"] = found
     annotations = dict(each.split("=", 1) for each in flags.annotation)
-    item = draft(session, _INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}})
-    create(session, _INGRESSES, item, "failed to create ingress: ")
+    item = draft(session, INGRESSES, metadata(name, annotations=annotations), spec=spec, status={"loadBalancer": {}})
+    create(session, INGRESSES, item, "failed to create ingress: ")
 
 
 def _check(flags: Flags) -> None:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import JOBS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Object, Session
-
-_JOBS: Final = Resource("batch", "v1", "jobs", "Job")
 
 
 def _job(session: Session, line: Line) -> None:
@@ -24,8 +20,8 @@ def _job(session: Session, line: Line) -> None:
         item = _of_cronjob(session, name, flags.from_)
     else:
         spec = {"template": template([container(name, flags.image, command)], restart="Never")}
-        item = draft(session, _JOBS, metadata(name), spec=spec, status={})
-    create(session, _JOBS, item, "failed to create job: ")
+        item = draft(session, JOBS, metadata(name), spec=spec, status={})
+    create(session, JOBS, item, "failed to create job: ")
 
 
 def _of_cronjob(session: Session, name: str, source: str) -> Object:
@@ -50,7 +46,7 @@ def _of_cronjob(session: Session, name: str, source: str) -> Object:
             "controller": True,
         }
     ]
-    return draft(session, _JOBS, meta, spec=pattern["spec"], status={})
+    return draft(session, JOBS, meta, spec=pattern["spec"], status={})
 
 
 COMMAND = Command(

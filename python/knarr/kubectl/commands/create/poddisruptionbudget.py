@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import re
-from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import POD_DISRUPTION_BUDGETS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of, number_or_name
 from knarr.kubectl.generators.selectors import label_selector
 from knarr.kubectl.session import Session
-
-_BUDGETS: Final = Resource("policy", "v1", "poddisruptionbudgets", "PodDisruptionBudget")
 
 
 def _budget(session: Session, line: Line) -> None:
@@ -31,8 +28,8 @@ def _budget(session: Session, line: Line) -> None:
     field = "minAvailable" if flags.min_available else "maxUnavailable"
     spec = {field: number_or_name(limits[given[0]]), "selector": label_selector(flags.selector)}
     status = {"disruptionsAllowed": 0, "currentHealthy": 0, "desiredHealthy": 0, "expectedPods": 0}
-    item = draft(session, _BUDGETS, metadata(name), spec=spec, status=status)
-    create(session, _BUDGETS, item, "failed to create poddisruptionbudgets: ")
+    item = draft(session, POD_DISRUPTION_BUDGETS, metadata(name), spec=spec, status=status)
+    create(session, POD_DISRUPTION_BUDGETS, item, "failed to create poddisruptionbudgets: ")
 
 
 COMMAND = Command(

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import PRIORITY_CLASSES
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
-
-_CLASSES: Final = Resource("scheduling.k8s.io", "v1", "priorityclasses", "PriorityClass", namespaced=False)
 
 
 def _class(session: Session, line: Line) -> None:
@@ -20,8 +16,8 @@ def _class(session: Session, line: Line) -> None:
         fields["globalDefault"] = True
     if flags.description:
         fields["description"] = flags.description
-    item = draft(session, _CLASSES, metadata(name_of(line)), **fields, preemptionPolicy=flags.preemption_policy)
-    create(session, _CLASSES, item, "failed to create priorityclass: ")
+    item = draft(session, PRIORITY_CLASSES, metadata(name_of(line)), **fields, preemptionPolicy=flags.preemption_policy)
+    create(session, PRIORITY_CLASSES, item, "failed to create priorityclass: ")
 
 
 COMMAND = Command(

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import RESOURCE_QUOTAS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, amounts, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
-
-_QUOTAS: Final = Resource("", "v1", "resourcequotas", "ResourceQuota")
 
 
 def _quota(session: Session, line: Line) -> None:
@@ -23,8 +19,8 @@ def _quota(session: Session, line: Line) -> None:
         spec["scopes"] = flags.scopes.split(",")
         if "" in spec["scopes"]:
             raise CommandError('invalid resource quota scope ""')
-    item = draft(session, _QUOTAS, metadata(name), spec=spec, status={})
-    create(session, _QUOTAS, item, "failed to create quota: ")
+    item = draft(session, RESOURCE_QUOTAS, metadata(name), spec=spec, status={})
+    create(session, RESOURCE_QUOTAS, item, "failed to create quota: ")
 
 
 COMMAND = Command(

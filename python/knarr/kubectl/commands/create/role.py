@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
-from knarr.kubectl.auth.rules import GROUP, ROLE, check, rules, targets, verbs
+from knarr.client.resources import ROLES
+from knarr.kubectl.auth.rules import ROLE, check, rules, targets, verbs
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Session
-
-_ROLES: Final = Resource(GROUP, "v1", "roles", "Role")
 
 
 def _role(session: Session, line: Line) -> None:
@@ -24,8 +20,8 @@ def _role(session: Session, line: Line) -> None:
         raise CommandError("at least one resource must be specified")
     wanted = targets(session, flags)
     check(session, allowed, wanted)
-    item = draft(session, _ROLES, metadata(name), rules=rules(allowed, wanted, flags.resource_name))
-    create(session, _ROLES, item)
+    item = draft(session, ROLES, metadata(name), rules=rules(allowed, wanted, flags.resource_name))
+    create(session, ROLES, item)
 
 
 COMMAND = Command(

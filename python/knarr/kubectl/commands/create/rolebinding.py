@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from knarr.client.protocol import Resource
+from knarr.client.resources import ROLE_BINDINGS
 from knarr.kubectl.auth.rules import GROUP, SUBJECTS, subjects
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
-
-_BINDINGS: Final = Resource(GROUP, "v1", "rolebindings", "RoleBinding")
 
 
 def _binding(session: Session, line: Line) -> None:
@@ -22,8 +18,8 @@ def _binding(session: Session, line: Line) -> None:
     kind, role = ("Role", flags.role) if flags.role else ("ClusterRole", flags.clusterrole)
     fields: Object = {"subjects": found} if (found := subjects(flags)) else {}
     fields["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": role}
-    item = draft(session, _BINDINGS, metadata(name), **fields)
-    create(session, _BINDINGS, item, "failed to create rolebinding: ")
+    item = draft(session, ROLE_BINDINGS, metadata(name), **fields)
+    create(session, ROLE_BINDINGS, item, "failed to create rolebinding: ")
 
 
 COMMAND = Command(

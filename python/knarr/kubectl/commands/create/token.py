@@ -6,7 +6,7 @@ import sys
 from typing import Final
 
 from knarr.client.errors import ApiError
-from knarr.client.protocol import Resource
+from knarr.client.resources import SERVICE_ACCOUNTS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -14,7 +14,6 @@ from knarr.kubectl.generators.objects import name_of
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.session import Object, Session
 
-_ACCOUNTS: Final = Resource("", "v1", "serviceaccounts", "ServiceAccount")
 _BOUND: Final = ("Node", "Pod", "Secret")
 
 
@@ -29,7 +28,7 @@ def _token(session: Session, line: Line) -> None:
         spec["boundObjectRef"] = bound | ({"uid": flags.bound_object_uid} if flags.bound_object_uid else {})
     request = {"kind": "TokenRequest", "apiVersion": "authentication.k8s.io/v1", "spec": spec}
     try:
-        answer = session.ask("POST", _ACCOUNTS.path(session.namespace, name, "token"), body=request)
+        answer = session.ask("POST", SERVICE_ACCOUNTS.path(session.namespace, name, "token"), body=request)
     except ApiError as error:
         raise CommandError(f"failed to create token: {error.message}") from None
     token = (answer.get("status") or {}).get("token")

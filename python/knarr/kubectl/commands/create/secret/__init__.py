@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable
-from typing import Final
 
-from knarr.client.protocol import Resource
+from knarr.client.resources import SECRETS
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.generators.objects import create, draft, metadata
 from knarr.kubectl.generators.sources import Entry, with_hash
 from knarr.kubectl.session import Session
 from knarr.values import config_key
-
-_SECRETS: Final = Resource("", "v1", "secrets", "Secret")
 
 
 def create_secret(session: Session, name: str, type_: str, entries: Iterable[Entry]) -> None:
@@ -28,10 +25,10 @@ def create_secret(session: Session, name: str, type_: str, entries: Iterable[Ent
         data[key] = base64.b64encode(value).decode()
     data = dict(sorted(data.items()))
     fields = ({"data": data} if data else {}) | ({"type": type_} if type_ else {})
-    item = draft(session, _SECRETS, metadata(name), **fields)
+    item = draft(session, SECRETS, metadata(name), **fields)
     if session.flags.append_hash:
         item["metadata"]["name"] = with_hash(item, data=data, type=type_)
-    create(session, _SECRETS, item, "failed to create secret ")
+    create(session, SECRETS, item, "failed to create secret ")
 
 
 COMMAND = Command("TYPE NAME [flags]", "Create a secret.", None)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import SERVICES, create, draft, metadata, name_of
+from knarr.kubectl.generators.objects import create, draft, metadata, name_of
 from knarr.kubectl.session import Object, Session
 from knarr.values import port_name
 
