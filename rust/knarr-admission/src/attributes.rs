@@ -1,4 +1,4 @@
-//! A request as webhooks and policies see it, and what they may ask about the rest of the cluster.
+//! The attributes of an admission request, and the interface through which admission reads the cluster.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Namespaces are in no namespace, but requests for one count as requests in it.
+    /// Whether this is `namespaces`. A request for a Namespace counts as a request within it.
     pub fn is_namespace(&self) -> bool {
         self.group.is_empty() && self.plural == "namespaces"
     }
@@ -56,7 +56,6 @@ impl Kind {
     }
 }
 
-/// How a served kind is called.
 pub fn names(kind: &CompiledKind) -> (Resource, Kind) {
     let (group, version) = (kind.group.clone(), kind.version.clone());
     let resource = Resource { group: group.clone(), version: version.clone(), plural: kind.plural.clone() };
@@ -69,7 +68,7 @@ pub struct Attributes<'a> {
     pub operation: Operation,
     pub resource: Resource,
     pub subresource: &'a str,
-    /// Of `object`: for a subresource it may differ from the resource's, such as Scale.
+    /// The kind of `object`. For a subresource it may differ from the parent's, as Scale does.
     pub kind: Kind,
     /// Empty for a cluster-scoped object. For a Namespace it is its name.
     pub namespace: &'a str,
@@ -85,7 +84,7 @@ pub struct Attributes<'a> {
     pub old: Option<&'a Value>,
 }
 
-/// A question for the authorizer. `resource` and what follows are empty for a path.
+/// The attributes of an authorization check. For a non-resource path, the resource fields are empty.
 #[derive(Clone, Debug, Default)]
 pub struct Access<'a> {
     pub verb: &'a str,
@@ -95,7 +94,7 @@ pub struct Access<'a> {
     pub subresource: &'a str,
     pub namespace: &'a str,
     pub name: &'a str,
-    /// Only pods on this node are meant.
+    /// Restricts the check to the pods on this node.
     pub node_name: Option<&'a str>,
 }
 
@@ -105,7 +104,7 @@ pub struct Verdict {
     pub reason: String,
 }
 
-/// What admission reads of the cluster.
+/// Read access to the cluster's objects and its authorizer.
 pub trait Cluster: Send + Sync {
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;
 
@@ -121,6 +120,6 @@ pub trait Cluster: Send + Sync {
     /// Other versions in which the same objects are served.
     fn equivalents(&self, resource: &Resource, subresource: &str) -> Vec<(Resource, Kind)>;
 
-    /// The object in the form of another of its versions.
+    /// Converts an object to another version of its kind.
     fn convert(&self, object: &Value, to: &Kind) -> Value;
 }

@@ -13,7 +13,7 @@ use crate::attributes::{Attributes, Cluster};
 use crate::matching::Equivalent;
 use crate::seen::{NULL, Seen, authorize};
 
-/// The most that all conditions may cost for a request, in CEL's units.
+/// The cost budget of all conditions per request, in CEL's units.
 const BUDGET: u64 = 2_500_000;
 
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ impl Conditions {
         self.all.is_empty()
     }
 
-    /// Whether all conditions are true for a request. equivalent: the version in which the webhook wants the object.
+    /// Whether all conditions are true for a request. `equivalent` is the version in which the webhook gets the object.
     ///
     /// Errors: none is false, but some cannot be evaluated. With `failurePolicy: Ignore`, that counts as no match.
     pub fn matches(
@@ -54,7 +54,7 @@ impl Conditions {
         self.hold(request, &Seen::new(request, equivalent, &request.resource, cluster), &NULL, cluster)
     }
 
-    /// The same for a policy with parameters.
+    /// Like `matches`, for a policy with parameters.
     pub(crate) fn hold(
         &self,
         request: &Attributes<'_>,
@@ -75,7 +75,7 @@ impl Conditions {
     }
 }
 
-/// Several errors in one text, each once.
+/// Joins errors into one message, without duplicates.
 fn aggregate(errors: &[String]) -> String {
     let mut seen = BTreeSet::new();
     let different: Vec<&str> = errors.iter().map(String::as_str).filter(|error| seen.insert(*error)).collect();

@@ -7,17 +7,17 @@ use knarr_value::Value;
 use crate::policies::Policies;
 use crate::webhook::Webhook;
 
-/// What the objects of the group admissionregistration.k8s.io configure.
+/// The compiled objects of the group admissionregistration.k8s.io.
 #[derive(Debug, Default)]
 pub struct Configured {
-    /// In the order in which they are asked: by the names of their configurations.
+    /// The webhooks in call order, which is by the name of their configuration.
     pub mutating: Vec<Webhook>,
     pub validating: Vec<Webhook>,
     pub policies: Policies,
 }
 
 impl Configured {
-    /// What applies after changes. `all` returns the objects of a resource, sorted by name.
+    /// Rebuilds the configuration. `all` returns the objects of a resource, sorted by name.
     pub fn renewed(&self, all: impl Fn(&str) -> Vec<Arc<Value>>) -> Self {
         let webhooks = |plural: &str| {
             let mut found = Vec::new();
@@ -42,14 +42,14 @@ impl Configured {
         self.mutating.is_empty() && self.validating.is_empty() && self.policies.is_empty()
     }
 
-    /// Whether expressions may be evaluated for requests for a resource.
+    /// Whether requests for a resource may evaluate CEL expressions.
     pub fn evaluates(&self, group: &str, plural: &str) -> bool {
         let mut webhooks = self.mutating.iter().chain(&self.validating);
         webhooks.any(|webhook| webhook.has_conditions() && webhook.concerns(group, plural))
             || self.policies.concerns(group, plural)
     }
 
-    /// Whether anything may apply to requests for a resource.
+    /// Whether any webhook or policy may match requests for a resource.
     pub fn concerns(&self, group: &str, plural: &str) -> bool {
         let mut webhooks = self.mutating.iter().chain(&self.validating);
         webhooks.any(|webhook| webhook.concerns(group, plural)) || self.policies.concerns(group, plural)

@@ -1,4 +1,4 @@
-//! To which requests a webhook or a policy applies: rules, selectors, and `matchPolicy`.
+//! Matches requests against the rules, selectors and `matchPolicy` of a webhook or policy.
 //!
 //! Source: apiserver `pkg/admission/plugin/webhook/predicates`, `pkg/admission/plugin/policy/matching`.
 
@@ -15,7 +15,7 @@ struct Rule {
     versions: Vec<Str>,
     /// `pods`, `pods/log`, `*`, `pods/*`, `*/scale`
     resources: Vec<Str>,
-    /// Only for policies; empty for all.
+    /// The `resourceNames` of a policy. Empty matches all names.
     names: Vec<Str>,
     scope: Scope,
 }
@@ -34,7 +34,7 @@ pub struct Equivalent {
     pub kind: Kind,
 }
 
-/// Why it cannot be said whether a request matches.
+/// An error that prevents deciding whether a request matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unclear {
     NoNamespace(String),
@@ -46,7 +46,7 @@ pub enum Unclear {
 pub struct Matching {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
-    /// Without rules, everything matches: only for policies.
+    /// Matches every resource. It is set for policies without rules.
     all: bool,
     namespaces: Result<LabelSelector, String>,
     objects: Result<LabelSelector, String>,
@@ -135,8 +135,7 @@ impl Matching {
         }
     }
 
-    /// Whether a rule is about a resource or its subresources, whatever else it requires. With other versions of a kind in
-    /// mind, only the names count.
+    /// Whether any rule names the resource or one of its subresources. Versions and all other criteria are ignored.
     pub fn concerns(&self, group: &str, plural: &str) -> bool {
         let has = |list: &[Str], wanted: &str| list.iter().any(|one| one == "*" || one == wanted);
         self.all
@@ -149,9 +148,9 @@ impl Matching {
             })
     }
 
-    /// In which version the request's object is wanted; None if the request does not match.
+    /// Returns the version in which the request matches, or None if it does not match.
     pub fn matches(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Option<Equivalent>, Unclear> {
-        // What cannot be decided only matters if everything else matches.
+        // A selector error matters only if everything else matches.
         let namespace = self.namespace_matches(request, cluster);
         if namespace == Ok(false) {
             return Ok(None);

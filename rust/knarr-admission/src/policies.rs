@@ -1,4 +1,4 @@
-//! All ValidatingAdmissionPolicies with their bindings, and what they say about a request together.
+//! Evaluates all ValidatingAdmissionPolicies and their bindings for a request.
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/dispatcher.go`, `.../policy/generic`.
 
@@ -16,7 +16,8 @@ use crate::seen::{NULL, Seen, namespace};
 
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// What no policy is about. A wrong policy could not be corrected otherwise, and reviews are questions of the cluster itself.
+/// Resources that policies never apply to: the policies themselves, so that a broken one can be fixed, and reviews,
+/// which the cluster depends on.
 const EXEMPT: [(&str, &str); 8] = [
     (GROUP, "validatingadmissionpolicies"),
     (GROUP, "validatingadmissionpolicybindings"),
@@ -35,7 +36,7 @@ pub struct Policies(Vec<(Arc<Policy>, Vec<Binding>)>);
 #[derive(Debug)]
 struct Binding {
     name: String,
-    /// None: whatever the policy matches.
+    /// None matches every request that the policy matches.
     matching: Option<Matching>,
     params: Option<ParamRef>,
     /// Deny, Warn, Audit
@@ -51,12 +52,12 @@ struct ParamRef {
     required: bool,
 }
 
-/// What all policies say about a request.
+/// The combined result of all policies for a request.
 #[derive(Debug, Default)]
 pub struct Checked {
     pub warnings: Vec<String>,
     pub denied: Option<Denied>,
-    /// For the audit log. A key occurs once.
+    /// Audit annotations, with unique keys.
     pub annotations: Vec<(String, String)>,
 }
 
@@ -87,7 +88,7 @@ impl Binding {
     }
 }
 
-/// The parameters of a policy, each of which is checked on its own. Null: it gets none.
+/// Returns the parameter objects, for each of which the policy is evaluated. Null stands for no parameters.
 fn params(
     kind: Option<&Kind>,
     wanted: Option<&ParamRef>,
@@ -142,7 +143,7 @@ impl Policies {
         Self::default().renewed(policies, bindings)
     }
 
-    /// The policies after some have changed. The others are not compiled again.
+    /// Rebuilds the policies, compiling only those that have changed.
     pub fn renewed(&self, policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
         let compiled = policies.iter().filter_map(|policy| {
             let metadata = |field: &str| policy.str_at(&["metadata", field]);
@@ -165,7 +166,7 @@ impl Policies {
         self.0.is_empty()
     }
 
-    /// Whether a policy is about a resource, whatever else it requires.
+    /// Whether any policy names the resource, ignoring all other criteria.
     pub fn concerns(&self, group: &str, plural: &str) -> bool {
         self.0.iter().any(|(policy, _)| policy.matching.concerns(group, plural))
     }
@@ -189,12 +190,12 @@ impl Policies {
     }
 }
 
-/// The check of one policy.
+/// The evaluation of one policy for one request.
 struct Run<'a> {
     policy: &'a Policy,
     request: &'a Attributes<'a>,
     cluster: &'a dyn Cluster,
-    /// What `namespaceObject` shows; None if there is no such namespace.
+    /// The value of `namespaceObject`; None if the namespace does not exist.
     around: &'a OnceCell<Option<Value>>,
     checked: &'a mut Checked,
     /// Audit annotations, with the different values of all bindings.
@@ -202,7 +203,7 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Errors: the request's namespace does not exist, which ends everything.
+    /// Evaluates the policy for each binding. Fails if the request's namespace does not exist.
     fn policy(&mut self, bindings: &[Binding]) -> Result<(), Box<Denied>> {
         let found = match self.policy.matching.matches(self.request, self.cluster) {
             Ok(Some(found)) => found,
@@ -247,7 +248,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// `namespaceObject`: null for objects that are in none, and for Namespaces.
+    /// Returns `namespaceObject`, which is null for cluster-scoped objects, including Namespaces.
     fn namespace(&self) -> Result<&'a Value, Box<Denied>> {
         let Kind { group, version, kind } = &self.request.kind;
         let of_namespace = (group.as_str(), version.as_str(), kind.as_str()) == ("", "v1", "Namespace");
@@ -298,11 +299,11 @@ impl<'a> Run<'a> {
             "expressionIndex": (failure.index as i64),
             "validationActions": (binding.actions.iter().collect::<Value>()),
         }]);
-        // Go's json package writes text that is safe within HTML.
+        // Go's json package escapes HTML characters.
         described.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
     }
 
-    /// The first value of an annotation remains.
+    /// Adds an audit annotation, unless the key is already set.
     fn annotate(&mut self, key: String, value: String) {
         if !self.checked.annotations.iter().any(|(known, _)| *known == key) {
             self.checked.annotations.push((key, value));
@@ -316,7 +317,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The first refusal is the one that the client gets.
+    /// Denies the request. Only the first denial reaches the client.
     fn deny(&mut self, binding: Option<&Binding>, why: &str, reason: &'static str) {
         if self.checked.denied.is_some() {
             return;

@@ -1,4 +1,4 @@
-//! One ValidatingAdmissionPolicy, compiled: what its expressions say about a request.
+//! Compiles and evaluates one ValidatingAdmissionPolicy.
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/validator.go`.
 
@@ -12,9 +12,9 @@ use crate::conditions::Conditions;
 use crate::matching::Matching;
 use crate::seen::{Seen, authorize};
 
-/// The most that all validations may cost for a request, in CEL's units; the same for all audit annotations.
+/// The cost budget of all validations per request, in CEL's units. Audit annotations have an equal one.
 const BUDGET: u64 = 10_000_000;
-/// The most that one expression may cost.
+/// The cost limit of one expression.
 const CALL_MAX: u64 = 1_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
@@ -27,7 +27,7 @@ pub struct Policy {
     pub matching: Matching,
     /// The kind of its parameters.
     pub params: Option<Kind>,
-    /// `failurePolicy: Ignore`: what cannot be evaluated does not count.
+    /// `failurePolicy: Ignore`: evaluation errors are ignored.
     pub ignores_errors: bool,
     conditions: Conditions,
     variables: Variables,
@@ -52,17 +52,17 @@ pub struct Failure {
     pub reason: &'static str,
 }
 
-/// What a policy says about a request with certain parameters.
+/// The result of a policy for one request and one parameter object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub failures: Vec<Failure>,
     /// Audit annotations, by their keys.
     pub annotations: Vec<(String, String)>,
-    /// Annotations that cannot be computed. They deny the request, whatever the binding wants.
+    /// Errors of audit annotations. They deny the request regardless of the binding's actions.
     pub errors: Vec<String>,
 }
 
-/// The reason of a Status, of those that a validation may give.
+/// Maps a validation's `reason` to a Status reason.
 fn reason(given: &str) -> &'static str {
     match given {
         "Forbidden" => "Forbidden",
@@ -72,7 +72,6 @@ fn reason(given: &str) -> &'static str {
     }
 }
 
-/// From `paramKind`.
 pub fn kind_of(param_kind: &Value) -> Kind {
     let api_version = param_kind.str_at(&["apiVersion"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
@@ -119,13 +118,13 @@ impl Policy {
         }
     }
 
-    /// What to say if nothing can be evaluated.
+    /// The result if the policy cannot be evaluated at all.
     fn failed(&self, why: impl ToString) -> Findings {
         let failure = Failure { index: 0, message: why.to_string(), reason: "Invalid" };
         Findings { failures: if self.ignores_errors { Vec::new() } else { vec![failure] }, ..Findings::default() }
     }
 
-    /// namespace: what `namespaceObject` shows.
+    /// Evaluates the policy. `namespace` is the value of `namespaceObject`.
     pub fn check(
         &self,
         request: &Attributes<'_>,
@@ -148,7 +147,7 @@ impl Policy {
                 Err(exhausted) => return self.failed(exhausted),
             }
         }
-        // Neither messages nor annotations may ask about permissions.
+        // Messages and annotations cannot use the authorizer.
         let given = seen.given(namespace, params, false);
         let budget = activation.budget();
         let messages = if results.iter().all(|result| *result == Ok(true)) && self.messages_max() <= budget {
@@ -187,13 +186,13 @@ impl Policy {
         findings
     }
 
-    /// The most that all messages can cost together. If there is room for that, those of valid requests need no evaluation.
+    /// The worst-case cost of all messages. If the budget covers it, they need not be evaluated for a valid request.
     fn messages_max(&self) -> u64 {
         let messages = self.validations.iter().filter(|validation| validation.message_expression.is_some()).count();
         if messages == 0 { 0 } else { (messages + self.variables.len()) as u64 * CALL_MAX }
     }
 
-    /// The messages that expressions make, by the positions of the validations.
+    /// Evaluates the `messageExpression` of each validation.
     fn messages<'a>(&'a self, activation: &mut Activation<'a, '_>) -> Result<Vec<Option<String>>, String> {
         let one = |validation: &'a Validation| {
             let Some(expression) = &validation.message_expression else { return Ok(None) };

@@ -1,5 +1,4 @@
-//! Whoever makes a policy depend on parameters must be allowed to read them. Otherwise, a policy could be used to find out
-//! what they are.
+//! The author of a policy or binding must be allowed to read its parameters. Otherwise the policy could leak them.
 //!
 //! Source: `pkg/registry/admissionregistration/validatingadmissionpolicy{,binding}/authz.go`.
 
@@ -12,7 +11,7 @@ use crate::matching::GROUP;
 use crate::policy::kind_of;
 use crate::seen::NULL;
 
-/// Why a user may not write a valid policy or binding. kind: which of them it is.
+/// Returns an error if the user may not read the parameters of a policy or binding.
 pub fn refused(kind: &str, new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
     if user.groups.iter().any(|group| group == "system:masters") {
         return None;

@@ -1,5 +1,4 @@
-//! A request as expressions see it: the objects in the version that a webhook or policy wants, and what is known about the
-//! request and its namespace.
+//! Builds the CEL variables of a request: its attributes, its namespace, and its objects in the matched version.
 
 use std::borrow::Cow;
 
@@ -14,7 +13,7 @@ use crate::matching::Equivalent;
 
 pub static NULL: Value = Value::Null;
 
-/// What `namespaceObject` has of the metadata.
+/// The metadata fields of `namespaceObject`.
 const METADATA: [&str; 12] = [
     "name",
     "generateName",
@@ -34,12 +33,12 @@ pub struct Seen<'a> {
     object: Cow<'a, Value>,
     old: Cow<'a, Value>,
     request: Value,
-    /// What `authorizer.requestResource` asks about.
+    /// The attributes of `authorizer.requestResource`.
     resource: Question,
 }
 
 impl<'a> Seen<'a> {
-    /// resource: what `request.resource` shows.
+    /// `resource` becomes `request.resource`.
     pub fn new(request: &Attributes<'a>, wanted: &Equivalent, resource: &Resource, cluster: &dyn Cluster) -> Self {
         let same = wanted.kind == request.kind;
         let seen = |object: Option<&'a Value>| match object {
@@ -62,7 +61,7 @@ impl<'a> Seen<'a> {
         }
     }
 
-    /// The values of all variables. authorizer: expressions may ask about permissions.
+    /// The values of all variables. `authorizer` says whether expressions may use the authorizer.
     pub fn given<'s>(&'s self, namespace: &'s Value, params: &'s Value, authorizer: bool) -> Given<'s> {
         Given {
             object: &self.object,
@@ -129,14 +128,14 @@ pub fn namespace(stored: &Value) -> Value {
     Value::Map(seen)
 }
 
-/// Answers a question of an expression.
+/// Runs an authorization check for an expression.
 pub fn authorize(request: &Attributes<'_>, cluster: &dyn Cluster, question: &Question, verb: &str) -> Decision {
     let account = question.account.as_ref().map(|(namespace, name)| User {
         name: format!("system:serviceaccount:{namespace}:{name}"),
         groups: vec!["system:serviceaccounts".to_owned(), format!("system:serviceaccounts:{namespace}")],
         ..User::default()
     });
-    // What cannot be parsed selects nothing in particular.
+    // An invalid selector is ignored.
     let fields = FieldSelector::parse(&question.field_selector).ok();
     let access = Access {
         verb,

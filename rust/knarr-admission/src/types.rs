@@ -1,5 +1,5 @@
-//! Checks a policy's expressions against the schemas of the kinds that it is about. This finds mistakes that would
-//! otherwise only show when an object is written. They are warnings, because schemas can change.
+//! Type-checks a policy's expressions against the schemas of the kinds that it matches, to find mistakes before an
+//! object is written. The results are only warnings, because schemas can change.
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/typechecking.go`.
 
@@ -8,8 +8,8 @@ use knarr_cel::admission::Environment;
 use knarr_schema::custom::declared::decl;
 use knarr_value::Value;
 
-/// Returns the fields that have errors, each with its text. kinds: the names of the kinds (`apps/v1, Kind=Deployment`)
-/// with their schemas, in which nothing refers to other schemas. params: the schema of the parameters, if it is known.
+/// Returns the path and message of each invalid expression. `kinds` pairs names such as `apps/v1, Kind=Deployment` with
+/// schemas that have no `$ref`. `params` is the schema of the parameters, if known.
 pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) -> Vec<(String, String)> {
     let list = |field: &str| policy.path(&["spec", field]).and_then(Value::as_list).unwrap_or_default();
     let typed = |schema: &Value, name: &str| decl(schema, true).type_named(name);

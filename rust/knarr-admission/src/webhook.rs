@@ -1,4 +1,4 @@
-//! One webhook: when it is asked, what it is asked, and what its answer means.
+//! One admission webhook: matches requests, builds the AdmissionReview, and interprets the response.
 //!
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`, `.../webhook/request`.
 
@@ -14,7 +14,7 @@ use crate::attributes::{Attributes, Cluster, Kind, Resource};
 use crate::conditions::Conditions;
 use crate::matching::{Equivalent, Matching, Unclear};
 
-/// Where a webhook is, and which certificate it must have.
+/// The address of a webhook and the CAs that verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub place: Place,
@@ -29,7 +29,7 @@ pub enum Place {
 }
 
 impl Target {
-    /// of: `clientConfig` of a webhook, or of a conversion.
+    /// Reads the `clientConfig` of an admission or conversion webhook.
     pub fn new(of: &Value) -> Self {
         let ca = STANDARD.decode(of.str_at(&["caBundle"])).unwrap_or_default();
         let place = match of.get("service").filter(|service| !service.is_null()) {
@@ -52,7 +52,7 @@ pub struct Webhook {
     pub configuration: String,
     pub target: Arc<Target>,
     pub timeout: Duration,
-    /// `failurePolicy: Ignore`: a request goes on if the webhook cannot be asked.
+    /// `failurePolicy: Ignore`: the request proceeds if the call fails.
     pub optional: bool,
     /// `reinvocationPolicy: IfNeeded`.
     pub reinvoked: bool,
@@ -68,28 +68,28 @@ pub struct Webhook {
 pub enum Refused {
     /// The namespace does not exist.
     NoNamespace(Box<Denied>),
-    /// 400
+    /// 400 with this message.
     BadRequest(String),
     /// 403, about the request's object.
     Forbidden(String),
     /// 500 with the prefix "Internal error occurred".
     Internal(String),
-    /// The same: the webhook could not be asked, or not understood. An optional webhook is then left out.
+    /// Like `Internal`, for a failed call or an invalid response. `failurePolicy: Ignore` suppresses it.
     Failed(String),
-    /// A Status object by the webhook, with an error's code, and the webhook's warnings.
+    /// The webhook's own error Status, and its warnings.
     Status(Value, Vec<String>),
 }
 
-/// What a webhook has answered.
+/// The response of a webhook that allowed the request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Admitted {
     pub warnings: Vec<String>,
-    /// Operations on the object.
+    /// A JSON patch for the object.
     pub patch: Option<Value>,
 }
 
 impl Webhook {
-    /// of: an element of `webhooks`.
+    /// Compiles an element of `webhooks`.
     pub fn new(of: &Value) -> Self {
         let versions = of.get("admissionReviewVersions").and_then(Value::as_list).unwrap_or_default();
         let known = versions.iter().find_map(|version| match version.as_str() {
@@ -111,7 +111,7 @@ impl Webhook {
         }
     }
 
-    /// Whether a rule is about this resource, whatever else it requires.
+    /// Whether any rule names the resource, ignoring all other criteria.
     pub fn concerns(&self, group: &str, plural: &str) -> bool {
         self.matching.concerns(group, plural)
     }
@@ -120,7 +120,7 @@ impl Webhook {
         !self.conditions.is_empty()
     }
 
-    /// The version in which it wants the request's object; None if it is not asked.
+    /// Returns the version in which the webhook gets the object, or None if the request does not match.
     pub fn wants(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Option<Equivalent>, Refused> {
         let found = self.matching.matches(request, cluster).map_err(|unclear| match unclear {
             Unclear::NoNamespace(name) => Refused::NoNamespace(Box::new(not_found("namespaces", &name))),
@@ -165,8 +165,7 @@ impl Webhook {
         }))
     }
 
-    /// Reads the AdmissionReview that came back. Errors: the webhook has refused the request, or its answer makes no
-    /// sense ([`Webhook::failed`]).
+    /// Parses the response. Fails if the webhook denied the request or the response is invalid.
     pub fn read(&self, uid: &str, mutating: bool, answer: &[u8]) -> Result<Admitted, Refused> {
         let invalid = |why: String| self.failed(&format!("received invalid webhook response: {why}"));
         let review =
@@ -205,7 +204,7 @@ impl Webhook {
         Ok(admitted)
     }
 
-    /// The audit annotations in an AdmissionReview that was understood. Those with an invalid key are left out.
+    /// Returns the audit annotations of a valid response, without those whose key is invalid.
     pub fn annotations(&self, answer: &[u8]) -> Vec<(String, String)> {
         let review = json::from_slice(answer).unwrap_or_default();
         let given = review.path(&["response", "auditAnnotations"]).and_then(Value::as_map).into_iter().flatten();
@@ -213,7 +212,7 @@ impl Webhook {
         named.filter(|(key, _)| knarr_value::formats::qualified_name(key).is_empty()).collect()
     }
 
-    /// The webhook could not be asked, or not understood.
+    /// The error for a failed call or an invalid response.
     pub fn failed(&self, why: &str) -> Refused {
         Refused::Failed(format!("failed calling webhook {}: {why}", quote(&self.name)))
     }

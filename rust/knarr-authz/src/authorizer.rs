@@ -32,9 +32,9 @@ pub enum Decision {
 /// Why a user may not write a role or binding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EscalationError {
-    /// It would grant permissions that the user does not have; the message.
+    /// It would grant permissions that the user does not have. Holds the message.
     Forbidden(String),
-    /// The binding refers to a role that does not exist; its name.
+    /// The binding refers to the named role, which does not exist.
     RoleNotFound(String),
 }
 
@@ -54,7 +54,7 @@ impl std::error::Error for EscalationError {}
 struct Class {
     cluster: Grants,
     namespaces: HashMap<String, Grants, FixedState>,
-    /// What each binding grants. That is compiled only to explain a decision.
+    /// The grants of each binding, compiled only when a decision must be explained.
     bindings: Vec<(Key, OnceLock<Box<Grants>>)>,
 }
 
@@ -134,12 +134,12 @@ impl Authorizer {
         state.classes.clear();
     }
 
-    /// A pod was bound to this node, or one that is bound to it is gone or refers to other objects.
+    /// Invalidates a node's references after one of its pods was bound, deleted, or changed its references.
     pub fn pods_changed(&self, node: &str) {
         self.graph.forget(node);
     }
 
-    /// May `user` do this?
+    /// Decides whether `user` may make the request.
     pub fn authorize(&self, user: &User, attributes: &Attributes<'_>) -> Decision {
         if user.groups.iter().any(|group| group == MASTERS) {
             return Decision::Allowed;
@@ -152,8 +152,8 @@ impl Authorizer {
         if self.class_of(user).allow(attributes) { Decision::Allowed } else { Decision::Denied(reason) }
     }
 
-    /// The binding that allows what [`Authorizer::authorize`] has allowed, for access reviews and audit events; None if
-    /// it was not allowed by RBAC.
+    /// Describes the binding that allows a request, for access reviews and audit events. Returns None if RBAC does not
+    /// allow it.
     pub fn explain(&self, user: &User, attributes: &Attributes<'_>) -> Option<String> {
         if user.groups.iter().any(|group| group == MASTERS) {
             return None;
@@ -176,7 +176,7 @@ impl Authorizer {
         state.index.reason(allowing, user).map(str::to_owned)
     }
 
-    /// None if the user is no node. Errors: the reason.
+    /// Runs the node authorizer. Returns None if the user is not a node; an error holds the reason for the denial.
     fn authorize_node(&self, user: &User, attributes: &Attributes<'_>) -> Option<Result<(), String>> {
         let rules = || self.node_rules.allow(attributes);
         Some(node::authorize(&self.graph, &*self.objects, node::node_of(user)?, attributes, rules))

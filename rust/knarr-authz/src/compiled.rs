@@ -59,7 +59,7 @@ fn bit(verb: &str) -> Option<u16> {
     VERBS.iter().position(|known| *known == verb).map(|position| 1 << position)
 }
 
-/// What one rule says. Its resources share it, so that memory grows with the rule and not with its product.
+/// The verbs, groups and names of one rule. Its resources share it, so memory is linear in the rule's size.
 #[derive(Debug)]
 struct Grant {
     verbs: Verbs,

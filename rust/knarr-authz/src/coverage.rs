@@ -15,7 +15,7 @@ use knarr_base::limits::ESCALATION_STEPS_MAX;
 
 use crate::rule::{Rule, url_matches};
 
-/// Bytes of missing permissions that are collected for the message. Those of the role `admin` fit.
+/// The size limit for the missing permissions in a message. It is enough for the role `admin`.
 const MISSING_BYTES_MAX: usize = 64 << 10;
 /// Hashing or comparing this many bytes counts as one more step.
 const STEP_BYTES: usize = 64;
@@ -47,7 +47,7 @@ struct Held<'a> {
     verbs: Set<'a>,
     groups: Set<'a>,
     resources: Set<'a>,
-    /// `scale` for `*/scale`.
+    /// The subresources of wildcard entries, such as `scale` for `*/scale`.
     subresources: Set<'a>,
     names: Set<'a>,
     urls: &'a [String],

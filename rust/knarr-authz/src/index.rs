@@ -57,7 +57,7 @@ pub(crate) type Key = (String, String);
 pub(crate) struct Binding {
     subjects: Vec<String>,
     pub(crate) role: RoleRef,
-    /// For each subject, once it was needed: every audited request asks for one.
+    /// The cached explanation for each subject, because every audited request needs one.
     reasons: OnceLock<Box<[OnceLock<String>]>>,
 }
 
@@ -89,7 +89,7 @@ fn subjects(binding: &Value, namespace: &str) -> Vec<String> {
     listed.iter().filter_map(word).collect()
 }
 
-/// subject: one of [`subjects`].
+/// Formats the explanation of a decision. `subject` is a key from [`subject_keys`].
 fn reason((namespace, name): &Key, role: &RoleRef, subject: &str) -> String {
     let kind = if role.cluster { "ClusterRole" } else { "Role" };
     let binding = match namespace.is_empty() {
@@ -154,7 +154,7 @@ impl Index {
         keys.into_iter().cloned().collect()
     }
 
-    /// A binding, its role and the subject that matches this user, in RBAC's words.
+    /// Explains which binding, role and subject match this user, with Kubernetes' text.
     pub(crate) fn reason(&self, key: &Key, user: &User) -> Option<&str> {
         let binding = self.bindings.get(key)?;
         let is_user = |word: &String| match word.split_at_checked(2) {

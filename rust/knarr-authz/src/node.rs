@@ -67,7 +67,7 @@ struct Reference {
 
 type References = Arc<[Reference]>;
 
-/// What the pods of each node refer to. It is read when a node asks, and forgotten when its pods change.
+/// A cache of the objects that each node's pods refer to. It is filled on demand and invalidated when the pods change.
 #[derive(Default)]
 pub(crate) struct Graph(RwLock<Known>);
 
@@ -81,9 +81,9 @@ struct Known {
 }
 
 enum Pods {
-    /// The number of the reading. If the pods change meanwhile, its result is not kept.
+    /// A load with this sequence number is in progress. Its result is discarded if the pods change meanwhile.
     Reading(u64),
-    /// For each pod, the set of its references; equal sets once.
+    /// The distinct reference sets of the node's pods.
     Read(Vec<References>),
 }
 

@@ -1,5 +1,5 @@
-//! Evaluates the expressions of one policy, or of some match conditions, for one request. A policy's variables are computed
-//! when they are first read. All together may cost what the budget allows.
+//! Evaluates the expressions of one policy, or a list of match conditions, for one request. A policy's variables are
+//! computed on first use. All evaluations share one cost budget.
 //!
 //! Source: apiserver `pkg/admission/plugin/cel/activation.go` and `composition.go`.
 
@@ -11,13 +11,13 @@ use crate::{Error, Expression, Outcome, Type};
 use knarr_value::{Value, quote};
 use std::cell::{Cell, RefCell};
 
-/// The most that one evaluation may cost.
+/// The cost limit of one evaluation.
 const CALL_MAX: u64 = 1_000_000;
-/// Variables that are computed within each other. Those that an expression names are computed before it, so only detours such
-/// as `dyn(variables).a` come to this, and the stack is limited.
+/// The maximum nesting of variable evaluations, which protects the stack. Variables that an expression names are
+/// computed before it, so only indirect access such as `dyn(variables).a` nests.
 const DEPTH_MAX: usize = 3;
 
-/// An expression with its source, which errors show. It may be wrong: then its evaluation says why.
+/// A compiled expression and its source. If compilation failed, evaluating it returns that error.
 #[derive(Debug)]
 pub struct Compiled {
     pub source: String,
@@ -52,7 +52,7 @@ impl Variables {
     }
 }
 
-/// What the variables of admission stand for. Absent objects are null.
+/// The values of the admission variables. Absent objects are null.
 #[derive(Clone, Debug)]
 pub struct Given<'a> {
     pub object: &'a Value,
@@ -60,19 +60,19 @@ pub struct Given<'a> {
     pub request: &'a Value,
     pub namespace_object: &'a Value,
     pub params: &'a Value,
-    /// What `authorizer.requestResource` asks about. None: there is no authorizer.
+    /// The attributes of `authorizer.requestResource`; None if there is no authorizer.
     pub resource: Option<Access>,
 }
 
 #[derive(Debug)]
 enum Variable<'a> {
     Unread,
-    /// It is being computed, so it cannot be a part of itself.
+    /// The variable is being computed, so reading it now would be a cycle.
     Open,
     Known(Result<Val<'a>>),
 }
 
-/// No expression is evaluated after one that has used up the budget.
+/// The cost budget is used up, so no further expression is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exhausted;
 
@@ -127,7 +127,7 @@ impl<'a, 'q> Activation<'a, 'q> {
         self.budget
     }
 
-    /// The result, or what is wrong with the expression.
+    /// Evaluates an expression and charges its cost to the budget.
     pub fn run(
         &mut self,
         compiled: &'a Compiled,
@@ -143,7 +143,7 @@ impl<'a, 'q> Activation<'a, 'q> {
         Ok(outcome.value.map_err(|fault| format!("expression '{source}' resulted in error: {fault}")))
     }
 
-    /// The result, and what was spent on variables that had not been read before. The budget does not count here.
+    /// Evaluates without charging the budget. Also returns the cost of variables that were computed for the first time.
     pub fn evaluate(&self, expression: &'a Expression) -> (Outcome<'a>, u64) {
         let outcome = expression.evaluate_with(self.given.clone(), CALL_MAX, self);
         (outcome, self.composed.take())
@@ -153,7 +153,7 @@ impl<'a, 'q> Activation<'a, 'q> {
         matches!(self.values.borrow().get(at), Some(Variable::Unread))
     }
 
-    /// A variable and those before it that it needs, in their order.
+    /// Returns a variable and the variables that it depends on, in declaration order.
     fn needed(&self, last: usize) -> Vec<usize> {
         let mut needed = vec![false; last + 1];
         needed[last] = true;

@@ -1,5 +1,5 @@
-//! What the expressions of policies and match conditions may use: the request, the objects that it is about, parameters,
-//! permissions, and `variables` of the policy's own.
+//! The variables of policies and match conditions: the request, its objects, parameters, the authorizer, and the
+//! policy's own `variables`.
 //!
 //! Source: apiserver `pkg/admission/plugin/cel/compile.go` and `composition.go`.
 
@@ -8,7 +8,7 @@ use crate::{Error, Expression, Struct, Type};
 use knarr_value::Str;
 use std::sync::{Arc, LazyLock};
 
-/// All variables. Whoever evaluates an expression gives their values in this order, also of those that it cannot use.
+/// All variable names. Callers pass a value for each in this order, even if the expression cannot use it.
 pub const VARIABLES: [&str; 8] = [
     "object",
     "oldObject",
@@ -25,7 +25,7 @@ fn object(name: &'static str, fields: &[(&str, Type)]) -> Type {
     Type::Struct(Arc::new(Struct { name, fields }))
 }
 
-/// An AdmissionRequest without what has variables of its own.
+/// The type of `request`: an AdmissionRequest without the objects, which are separate variables.
 static REQUEST: LazyLock<Type> = LazyLock::new(|| {
     let text = Type::Str;
     let kind = object(
@@ -109,15 +109,15 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// For objects of any kind. params: there are parameters.
+    /// Creates an environment for objects of any kind. `params` says whether the policy has parameters.
     pub fn new(params: bool) -> Self {
         let mut new = Self::typed(Type::Dyn, params.then_some(Type::Dyn));
         new.declared.push((VARIABLES[6].into(), Type::Library("kubernetes.authorization.ResourceCheck")));
         new
     }
 
-    /// For checking types: what is known about the objects and the parameters. `authorizer.requestResource` is unknown
-    /// then, as in Kubernetes.
+    /// Creates an environment for type checking against known schemas. As in Kubernetes, it does not declare
+    /// `authorizer.requestResource`.
     pub fn typed(object: Type, params: Option<Type>) -> Self {
         let types = [
             Some(object.clone()),
@@ -131,7 +131,6 @@ impl Environment {
         Self { declared, composed: None }
     }
 
-    /// The same for expressions that may not ask about permissions.
     pub fn without_authorizer(&self) -> Self {
         let mut new = self.clone();
         new.declared.retain(|(name, _)| !name.starts_with("authorizer"));
@@ -144,7 +143,7 @@ impl Environment {
         self
     }
 
-    /// Declares `variables.NAME`, if there are variables. expression: what computes it; None if that is wrong.
+    /// Declares `variables.NAME` if `variables` is declared. `expression` is None if it did not compile.
     pub fn add_variable(&mut self, name: &str, expression: Option<&Expression>) {
         let t = expression.map_or(Type::Dyn, |expression| simple(expression.result()));
         let Some(composed) = &mut self.composed else { return };
@@ -155,7 +154,7 @@ impl Environment {
         }
     }
 
-    /// wanted: the types that the result may have; none if it may have any.
+    /// Compiles an expression whose result must have one of the `wanted` types. An empty list allows any type.
     pub fn compile(&self, source: &str, wanted: &[Type]) -> Result<Expression, Error> {
         let mut declared = self.declared.clone();
         declared.extend(self.composed.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
@@ -174,7 +173,7 @@ impl Environment {
     }
 }
 
-/// What remains of a type when its value becomes a variable.
+/// Simplifies an expression's type to the type that its variable is declared with.
 fn simple(t: &Type) -> Type {
     match t {
         Type::List(element) => Type::list(simple(element)),

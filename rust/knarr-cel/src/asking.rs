@@ -1,5 +1,4 @@
-//! The library of `authorizer`: what may a user or service account do? Everything but `check()` only puts the question
-//! together.
+//! The functions of `authorizer`. `check()` asks for a decision; the others build the request or read the decision.
 //!
 //! Source: apiserver `pkg/cel/library/authz.go`.
 
@@ -16,7 +15,7 @@ fn of<'v>(value: &'v Val<'_>) -> Result<&'v Authority> {
     }
 }
 
-/// What `check()` asks, and the verb.
+/// Returns the attributes and the verb of a `check()` call.
 pub fn question<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(&'v Access, &'v str)> {
     match (of(target)?, verb) {
         (Authority::Path(access) | Authority::Resource(access), Val::Str(verb)) => Ok((access, verb)),
@@ -48,7 +47,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     Ok(Val::library(Library::Authority(made)))
 }
 
-/// The question with one more part.
+/// Adds one attribute to the authorization check.
 fn with(function: &str, authority: &Authority, text: &str) -> Result<Authority> {
     let given = text.to_owned();
     let empty = text.trim().is_empty();

@@ -1,5 +1,5 @@
-//! The expression as a tree in one arena. Each node has the place that its errors point to. `optMap` and `optFlatMap` use
-//! their target twice; it is one node with two parents then, so that chains of them stay small.
+//! The syntax tree, stored in an arena. Each node has a source offset for errors. `optMap` and `optFlatMap` use their
+//! target twice; both uses share one node, so that chains of them stay small.
 
 use crate::issues::Issue;
 use knarr_value::Str;
@@ -25,10 +25,10 @@ pub enum Literal {
     Bytes(Vec<u8>),
 }
 
-/// What a node is. Operators are calls with the names `_+_`, `!_`, `_?_:_`, `_[_]` and so on, as in the specification.
+/// A syntax node. Operators are calls named `_+_`, `!_`, `_?_:_`, `_[_]` and so on, as in the specification.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node {
-    /// Stands where the source is wrong; an issue says why.
+    /// A placeholder for invalid source, for which an issue has been recorded.
     Wrong,
     Literal(Literal),
     Ident(Str),
@@ -75,8 +75,8 @@ pub struct Entry {
 /// result
 /// ```
 ///
-/// The checker and the cost estimate read this form. The planner reads `form`, which says the same in a form that can be
-/// evaluated without an accumulator variable.
+/// The checker and the cost estimate read this expansion. The planner reads `form`, an equivalent that needs no
+/// accumulator variable.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fold {
     pub range: Id,
@@ -95,7 +95,7 @@ pub enum Form {
     All(Id),
     Exists(Id),
     ExistsOne(Id),
-    /// A list of values, of the elements that match the filter.
+    /// Builds a list from the elements that match the filter.
     List {
         filter: Option<Id>,
         value: Id,
@@ -105,7 +105,7 @@ pub enum Form {
         filter: Option<Id>,
         value: Id,
     },
-    /// A map of the entries of the maps that `value` yields.
+    /// Merges the maps that `value` yields.
     Entries {
         filter: Option<Id>,
         value: Id,
@@ -116,8 +116,8 @@ pub enum Form {
     },
 }
 
-/// The nodes on the longest way down a tree. All later stages recurse this deep, with up to 3 kB of stack for each. The
-/// parser's own limit does not bound it, because each of its levels may add a chain: `((a.b.c).d.e).f.g`.
+/// The maximum height of a tree. Later stages recurse this deep, with up to 3 kB of stack per level. The parser's own
+/// limit does not bound the height, because each of its levels may add a chain: `((a.b.c).d.e).f.g`.
 const HEIGHT_MAX: usize = 300;
 
 /// The accumulator's name, which no expression can contain.
@@ -142,7 +142,7 @@ impl Ast {
         self.nodes[id.index()].0 = node;
     }
 
-    /// The place of a node: an offset in code points.
+    /// The source offset of a node, in code points.
     pub fn at(&self, id: Id) -> u32 {
         self.nodes[id.index()].1
     }
@@ -164,7 +164,7 @@ impl Ast {
         }
     }
 
-    /// Whether the name of a variable occurs; also if a macro declares a variable with this name.
+    /// Whether an identifier with this name occurs, even one that a macro declares.
     pub fn mentions(&self, name: &str) -> bool {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }

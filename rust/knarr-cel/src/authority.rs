@@ -1,9 +1,9 @@
-//! What can be asked about permissions, and the answer: the values of the library of `authorizer` (`asking.rs`).
+//! The value types of the `authorizer` library, whose functions are in `authz.rs`.
 
-/// A question for the authorizer. If there is a path, what follows is empty.
+/// The attributes of an authorization check. If `path` is set, the resource fields are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Namespace and name of the service account that it is about, instead of the request's user.
+    /// The namespace and name of a service account to check instead of the request's user.
     pub account: Option<(String, String)>,
     pub path: String,
     pub group: String,
@@ -31,7 +31,7 @@ pub enum Authority {
     Group(Access),
     Resource(Access),
     Decision(Decision),
-    /// A variable that has no value where the expression is evaluated, by its name.
+    /// The name of a variable that is not available in this evaluation.
     Missing(&'static str),
 }
 

@@ -1,4 +1,4 @@
-//! Which function does what: from names to the code of the libraries.
+//! Maps function names to their implementations.
 
 use crate::semver::Semver;
 use crate::val::{Fault, Library, List, Map, OwnMap, Result, Text, Val, fault, no_overload};
@@ -8,7 +8,7 @@ use knarr_value::Quantity;
 /// Calls a function with its name and all arguments, the target first.
 pub type Function = for<'a> fn(&str, &[Val<'a>]) -> Result<Val<'a>>;
 
-/// The code of a function that is no operator.
+/// Returns the implementation of a function other than an operator.
 pub fn find(name: &str) -> Function {
     match name {
         "size" => size,
@@ -72,7 +72,7 @@ fn time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match args {
         [Val::Time(time)] => formats::part(name, time, None).map(Val::Int),
         [Val::Time(time), Val::Str(zone)] => formats::part(name, time, Some(zone)).map(Val::Int),
-        // The whole duration in these units.
+        // For a duration, the result is its total length in that unit.
         [Val::Duration(nanos)] => {
             let unit = match name {
                 "getHours" => 3_600_000_000_000,
@@ -219,7 +219,7 @@ fn validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     Ok(Val::some(Val::list(wrong.into_iter().map(Val::text).collect())))
 }
 
-/// A constant that is only compared: the elements of `x in [1, 2]`.
+/// Converts a constant list to a set, for `x in [1, 2]`.
 pub fn constant_set(list: &List<'static>) -> Option<OwnMap<'static>> {
     let mut set = OwnMap::default();
     for item in list.iter() {
@@ -241,12 +241,11 @@ pub fn select<'a>(of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
     }
 }
 
-/// `no such key`, as selecting a missing field fails.
+/// Returns the error `no such key` for a missing field.
 pub fn missing<T>(field: &str) -> Result<T> {
     fault(format!("no such key: {field}"))
 }
 
-/// The value that a type's name has.
 pub fn type_value(name: &str) -> Val<'static> {
     Val::Type(Text::Shared(name.into()))
 }

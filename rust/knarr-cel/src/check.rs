@@ -1,4 +1,4 @@
-//! The type checker: gives every node a type and every call its overloads, or says what does not fit.
+//! The type checker. It assigns a type to every node and overloads to every call, and reports mismatches.
 
 use crate::ast::{Ast, Fold, Id, Literal, Node};
 use crate::functions::{self, Overload};
@@ -6,7 +6,7 @@ use crate::issues::Issue;
 use crate::types::{Known, Param, Type, most_general};
 use knarr_value::Str;
 
-/// What the checker found out, by node.
+/// The types and overloads of all nodes.
 pub struct Checked {
     types: Vec<Type>,
     overloads: Vec<Vec<&'static Overload>>,
@@ -28,7 +28,7 @@ struct Checker<'a> {
     issues: &'a mut Vec<Issue>,
     known: Known,
     params: u32,
-    /// Innermost last.
+    /// The variables in scope, innermost last.
     variables: Vec<(Str, Type)>,
     types: Vec<Option<Type>>,
     overloads: Vec<Vec<&'static Overload>>,
@@ -118,7 +118,7 @@ impl Checker<'_> {
             Node::Message(name) => self.undeclared(id, &name),
             Node::Fold(fold) => self.fold(&fold),
         };
-        // Filling measures the type, so that no later step gets one that is too large.
+        // Substitution also checks the type's size, so later stages never see an oversized type.
         self.known.fill(&t, false);
         let t = if self.known.is_exhausted() { Type::Error } else { t };
         self.types[id.index()] = Some(t.clone());
@@ -252,7 +252,7 @@ impl Checker<'_> {
         }
         let mut result: Option<Type> = None;
         for overload in overloads.iter().filter(|o| o.member == target.is_some() && o.args.len() == given.len()) {
-            // The letters of the signature get new parameters in each call.
+            // Each call gets fresh type parameters.
             let mut fresh = Known::default();
             for letter in &overload.letters {
                 fresh.set(Param::Letter(*letter), self.new_param());
@@ -279,7 +279,7 @@ impl Checker<'_> {
         })
     }
 
-    /// The value's type of an optional element, `?x`.
+    /// Returns the inner type of an optional element such as `?x`.
     fn unwrapped(&mut self, id: Id, t: Type, optional: bool) -> Type {
         match &t {
             _ if !optional => t,

@@ -6,8 +6,8 @@ use hashbrown::HashTable;
 use knarr_value::Str;
 use std::cmp::Ordering;
 
-/// `a == b`. Values of different types are not equal. Only declared lists and maps insist that the other side is one, too:
-/// so does Kubernetes.
+/// Evaluates `a == b`. Values of different types are unequal. As in Kubernetes, comparing a schema-typed list or map
+/// with another type is an error.
 pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
     Ok(match (a, b) {
         (Val::Null, Val::Null) => true,
@@ -77,7 +77,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
         return Ok(false);
     }
     if let (Map::Json(a, decl), Map::Json(b, _)) = (a, b) {
-        // The names of undeclared fields may differ: only their common ones are compared, as in Kubernetes.
+        // As in Kubernetes, an undeclared field is compared only if both sides have it.
         let undeclared = |key: &str| match &decl.kind {
             Kind::Map(_) | Kind::Dynamic => false,
             _ => decl.json_field(key).is_none(),
@@ -116,7 +116,7 @@ pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
     wrong.filter(|_| declared).map_or(Ok(false), Err)
 }
 
-/// `a + b`. Sets stay sets, and in lists with keys the second one's items replace those with the same keys.
+/// Concatenates two lists. Sets are united; in keyed lists, items of `b` replace those with the same keys.
 pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
     let Some((merge @ (Merge::Set | Merge::Keys(_)), decl)) = a.merge() else {
         return Ok(match (a.len(), b.len()) {
@@ -136,7 +136,7 @@ pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
     Ok(List::Own(std::sync::Arc::new(set.items), Some(decl)))
 }
 
-/// Items by their value, or by the values of their keys.
+/// An index of list items, by value or by key fields.
 struct Set<'a, 'm> {
     items: Vec<Val<'a>>,
     index: HashTable<usize>,
@@ -163,7 +163,7 @@ impl<'a, 'm> Set<'a, 'm> {
         Ok(())
     }
 
-    /// The last item that is the same.
+    /// Returns the position of the last matching item.
     fn find(&self, item: &Val<'_>) -> Result<Option<usize>> {
         let hash = self.hash(item)?;
         let found = self.index.find(hash, |i| same(&self.items[*i], item, self.merge).unwrap_or(false));

@@ -1,10 +1,10 @@
-//! Property names as expressions write them: `a-b` is `a__dash__b`, `namespace` is `__namespace__`.
+//! Escapes property names for use in expressions: `a-b` is `a__dash__b`, `namespace` is `__namespace__`.
 
 use knarr_value::Str;
 
 use crate::parser::RESERVED;
 
-/// Whether the name is a keyword of some language. Such fields can be written with and without underscores.
+/// Whether the name is a reserved word. Such fields can be written with or without underscores.
 pub fn is_reserved(name: &str) -> bool {
     matches!(name, "true" | "false" | "null" | "in") || RESERVED.contains(&name)
 }

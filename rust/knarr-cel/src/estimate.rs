@@ -1,5 +1,5 @@
-//! The most that an expression may cost, from the sizes that its data may have. Kubernetes refuses rules by this number, so
-//! the rules are the same here, even where they are odd.
+//! Estimates the worst-case cost of an expression from the size limits of its data. Kubernetes rejects rules by this
+//! number, so the estimate follows it exactly, quirks included.
 
 use crate::ast::{Ast, Fold, Form, Id, Literal, Node};
 use crate::check::Checked;
@@ -11,7 +11,7 @@ use knarr_value::Str;
 const READ: f64 = 0.1;
 const MATCH: f64 = 0.25;
 
-/// From the least to the most: a size, or a cost. Nothing overflows: the largest number stands for anything larger.
+/// The lower and upper bound of a size or a cost. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Range {
     pub min: u64,
@@ -57,7 +57,7 @@ enum Step {
 
 type Path = Vec<Step>;
 
-/// The sizes of what a list or map holds.
+/// The size bounds of the entries of a list or map.
 #[derive(Clone, Copy, Debug)]
 struct Entries {
     list: bool,
@@ -183,7 +183,7 @@ impl Estimate<'_> {
         for step in steps {
             decl = match (step, &decl.kind) {
                 (Step::Items, Kind::List(inner, _) | Kind::Map(inner)) => inner,
-                // Kubernetes does not know how long keys may be, and takes them for empty.
+                // Kubernetes has no length limit for keys and assumes that they are empty.
                 (Step::Keys, Kind::Map(_)) => return Some(Range::exactly(0)),
                 (Step::Field(name), _) => &decl.field(name).filter(|field| field.name.as_ref() == Some(name))?.decl,
                 _ => return None,
@@ -287,7 +287,7 @@ impl Estimate<'_> {
         of_target.plus(cost)
     }
 
-    /// The cost of a call beside its arguments, and the size of its result.
+    /// Returns the cost of a call, excluding its arguments, and the size of its result.
     fn price(
         &mut self,
         id: Id,
@@ -358,7 +358,7 @@ impl Estimate<'_> {
             Price::ContainsCidrString => (Range { min: 3, max: 7 }.plus(first.scaled(READ)), None),
             Price::Validate => (first.scaled(READ).scaled(128.0 * MATCH), None),
             Price::Sets(times) => (first.times(second).scaled(times as f64).plus(one), None),
-            // Only policies ask for permissions, and nobody estimates their costs.
+            // Only policies use the authorizer, and their costs are never estimated.
             Price::Authorize | Price::Selector => (UNKNOWN, None),
             Price::Unit | Price::IndexList | Price::IndexMap | Price::And | Price::Or | Price::If => (one, None),
         }
@@ -367,7 +367,7 @@ impl Estimate<'_> {
     /// The size of a list's elements.
     fn items(&self, list: Option<Id>) -> Range {
         let path = list.map_or_else(Vec::new, |list| self.path(list));
-        // Only what comes from data has a path.
+        // Only values that are read from a variable have a path.
         let declared = if path.is_empty() { None } else { self.declared(&[path, vec![Step::Items]].concat()) };
         declared.unwrap_or(UNKNOWN)
     }
@@ -453,7 +453,7 @@ fn is_scalar(t: &Type) -> bool {
     }
 }
 
-/// Values of libraries, which are compared at once.
+/// Whether this is a library type whose values are compared in constant time.
 fn is_small(t: &Type) -> bool {
     matches!(t, Type::Library(_))
 }

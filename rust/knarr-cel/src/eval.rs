@@ -1,4 +1,4 @@
-//! Evaluation of a planned expression. Every step has a price, in Kubernetes' units; beyond the limit it ends.
+//! Evaluates a planned expression. Every step costs Kubernetes' units, and evaluation stops at the cost limit.
 //!
 //! An error is a value that most operators pass on. `&&`, `||`, `all` and `exists` ignore it if the other operands decide.
 
@@ -15,18 +15,18 @@ use hashbrown::HashMap;
 use knarr_value::pattern::compile;
 use regex::Regex;
 
-/// Making a list or a map.
+/// The base costs of creating a list and a map.
 const LIST: u64 = 10;
 const MAP: u64 = 30;
-/// Kubernetes does not charge for compiling patterns that are no constants. Here all but the first ones have a price, paid once
-/// for each, because data could hold thousands of costly ones.
+/// The cost of compiling a non-constant pattern, charged once per pattern after the first few. Kubernetes charges
+/// nothing, but data could hold thousands of expensive patterns.
 const PATTERN: u64 = 1000;
 const PATTERNS_FREE: usize = 16;
-/// The memory for such a pattern, in bytes.
+/// The memory limit of a compiled non-constant pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 pub struct Run<'a, 'h> {
-    /// The variables by their places.
+    /// The values of the variables, by slot.
     pub variables: Vec<Val<'a>>,
     pub cost: u64,
     limit: u64,
@@ -56,7 +56,7 @@ impl<'a, 'h> Run<'a, 'h> {
         self.counted(result)
     }
 
-    /// The same result, if there is memory for it.
+    /// Charges a result to the memory limit and passes it on.
     fn counted(&mut self, result: Result<Val<'a>>) -> Result<Val<'a>> {
         result.and_then(|value| self.memory.count(&value).map(|()| value))
     }
@@ -67,7 +67,7 @@ impl<'a, 'h> Run<'a, 'h> {
         self.counted(value)
     }
 
-    /// Evaluates both sides and then applies the operator. It is paid for even if a side has failed.
+    /// Evaluates both operands and applies the operator, which is charged even if an operand fails.
     fn binary(
         &mut self,
         sides: &'a (Op, Op),
@@ -87,7 +87,7 @@ impl<'a, 'h> Run<'a, 'h> {
         }
     }
 
-    /// A value or an ordinary error; an exceeded limit ends everything.
+    /// Evaluates an operand. The outer error is an exceeded limit; the inner one is an ordinary error.
     fn side(&mut self, op: &'a Op) -> Result<Result<Val<'a>>> {
         match self.eval(op) {
             Err(Fault::Limit) => Err(Fault::Limit),
@@ -160,7 +160,7 @@ impl<'a, 'h> Run<'a, 'h> {
                 }
             }
             Op::Equal { sides, negated } => {
-                // What cannot be compared is not equal.
+                // Values that cannot be compared are unequal.
                 self.binary(sides, Price::Equals, |[a, b]| match equal::equal(a, b) {
                     equal if *negated => Ok(Val::Bool(equal != Ok(true))),
                     equal => equal.map(Val::Bool),
@@ -227,7 +227,8 @@ impl<'a, 'h> Run<'a, 'h> {
         }
     }
 
-    /// The arguments of a call. Up to two are always evaluated, and then the call is paid for even if one has failed.
+    /// Evaluates the arguments of a call. With at most two, all are evaluated and the call is charged even if one
+    /// fails.
     fn arguments(&mut self, ops: &'a [Op], few: bool) -> Result<Vec<Val<'a>>> {
         if !few || ops.len() > 2 {
             return ops.iter().map(|op| self.eval(op)).collect();
@@ -243,7 +244,7 @@ impl<'a, 'h> Run<'a, 'h> {
         values
     }
 
-    /// Makes a list or a map, which has its price even if a part of it has failed.
+    /// Builds a list or map. Its base cost is charged even if an element fails.
     fn make(&mut self, units: u64, parts: impl FnOnce(&mut Self) -> Result<Val<'a>>) -> Result<Val<'a>> {
         let made = parts(self);
         if !matches!(made, Err(Fault::Limit)) {
@@ -283,7 +284,7 @@ impl<'a, 'h> Run<'a, 'h> {
         Ok(map.into())
     }
 
-    /// A step to something that may be missing costs only if it is there.
+    /// Wraps the result of an optional lookup, which is charged only if it found a value.
     fn optional(&mut self, found: Result<Val<'a>>) -> Result<Val<'a>> {
         let found = found?;
         self.pay(u64::from(matches!(found, Val::Optional(Some(_)))))?;
@@ -317,7 +318,7 @@ impl<'a, 'h> Run<'a, 'h> {
         Ok(Val::Optional(found.map(Into::into)))
     }
 
-    /// What a field is selected from. If that is no lookup itself, one begins here.
+    /// Evaluates the operand of a selection. Unless it is a lookup itself, a new lookup is charged.
     fn operand(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op)?;
         if !op.is_lookup() && !matches!(op, Op::If(_)) {
@@ -326,7 +327,7 @@ impl<'a, 'h> Run<'a, 'h> {
         Ok(value)
     }
 
-    /// Kubernetes does not charge for the variable with which a lookup begins if it is a branch, or an index.
+    /// Evaluates a branch or an index. Kubernetes does not charge for the variable that starts a lookup there.
     fn branch(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op);
         self.cost -= u64::from(op.is_lookup() && !matches!(value, Err(Fault::Limit)));
@@ -381,7 +382,7 @@ impl<'a, 'h> Run<'a, 'h> {
         })
     }
 
-    /// The target's price is paid again if the variable is used, as the macro mentions the target twice.
+    /// Evaluates `optMap` or `optFlatMap`. The target is charged twice if the variable is used, as in the expansion.
     fn bind(&mut self, sides: &'a (Op, Op), flat: bool, used: bool) -> Result<Val<'a>> {
         let before = self.cost;
         let target = self.eval(&sides.0)?;
@@ -448,8 +449,8 @@ impl<'a, 'h> Run<'a, 'h> {
         found.finish(part.kind)
     }
 
-    /// One round; true if it decides the result. The prices are those of the macro's general form (`ast::Fold`), where an error
-    /// becomes the accumulator's value and the loop goes on.
+    /// Runs one iteration and returns whether it decides the result. Costs follow the macro's expansion (`ast::Fold`),
+    /// in which an error is stored in the accumulator and the loop continues.
     fn step(&mut self, part: &'a Loop, found: &mut Collected<'a>) -> Result<bool> {
         if let Some(filter) = &part.filter {
             match self.side(filter)?.and_then(truth) {
@@ -506,7 +507,7 @@ impl<'a, 'h> Run<'a, 'h> {
     }
 }
 
-/// What Kubernetes calls the type of a value that is no list or map.
+/// The Go type name that Kubernetes reports for a value other than a list or map.
 fn go_type(value: &Val<'_>) -> &'static str {
     match value {
         Val::Null => "types.Null",
@@ -523,7 +524,7 @@ fn go_type(value: &Val<'_>) -> &'static str {
     }
 }
 
-/// Whether a call with arguments of uncertain types fits one of its overloads.
+/// Checks that dynamically typed arguments match one of the overloads.
 fn check(name: &str, guard: &[&Overload], args: &[Val<'_>]) -> Result<()> {
     // These functions do not look at the types first.
     if guard.is_empty() || matches!(name, "startsWith" | "endsWith" | "contains") {
@@ -548,7 +549,7 @@ fn truth(value: Val<'_>) -> Result<bool> {
 }
 
 impl LoopKind {
-    /// What it costs to test whether the loop goes on.
+    /// The cost of testing the loop condition.
     fn condition(self) -> u64 {
         match self {
             LoopKind::All => 2,
@@ -558,7 +559,7 @@ impl LoopKind {
     }
 }
 
-/// What a loop has found so far.
+/// The partial result of a loop.
 #[derive(Default)]
 struct Collected<'a> {
     decided: bool,

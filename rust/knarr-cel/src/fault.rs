@@ -1,11 +1,11 @@
-//! Why an evaluation has no value.
+//! Evaluation errors.
 
 use std::borrow::Cow;
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fault {
-    /// The expression did more than it may. No operator hides this.
+    /// The evaluation exceeded its limit. No operator suppresses this error.
     Limit,
     Error(Cow<'static, str>),
 }

@@ -1,4 +1,4 @@
-//! Strings that stand for something else: times, dates, durations and base64.
+//! Parses and prints times, dates, durations and base64.
 
 use crate::fault::{Fault, Result, fault};
 use knarr_value::time::Timestamp;
@@ -38,7 +38,7 @@ pub fn rfc3339(time: &Time) -> String {
     format!("{text}{}{:02}:{:02}", if time.offset < 0 { '-' } else { '+' }, minutes / 60, minutes % 60)
 }
 
-/// Go's durations, and `3 days`, `1 week 2 hours`: OpenAPI's format is that of Scala.
+/// Parses a duration in Go's format or in OpenAPI's, such as `3 days` or `1 week 2 hours`.
 pub fn long_duration(text: &str) -> Option<i64> {
     const UNITS: [(&str, &str, i64); 8] = [
         ("ns", "nano", 1),
@@ -80,14 +80,14 @@ pub fn base64(text: &str) -> Option<Vec<u8>> {
     ::base64::engine::general_purpose::STANDARD.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
-/// The parts of a time in a zone: `getHours('Europe/Berlin')`.
+/// Returns one component of a time in a time zone, as in `getHours('Europe/Berlin')`.
 pub fn part(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
     let offset = match zone {
         None => 0,
         Some(zone) => offset(zone, time.utc.seconds)?,
     };
     let local = time.utc.seconds + offset;
-    // The calendar is in the text: 2024-02-29T12:34:56Z.
+    // Read the calendar date from the formatted time, such as 2024-02-29T12:34:56Z.
     let text = Timestamp { seconds: local, nanos: 0 }.rfc3339();
     let number = |range: std::ops::Range<usize>| text.get(range).and_then(|s| s.parse::<i64>().ok()).unwrap_or(0);
     let days = local.div_euclid(86_400);
@@ -109,7 +109,7 @@ pub fn part(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
     })
 }
 
-/// Seconds east of UTC, of `-08:00` or of a named zone at a time.
+/// Returns the offset from UTC in seconds, for `-08:00` or for a named zone at the given time.
 fn offset(zone: &str, at: i64) -> Result<i64> {
     if let Some((hours, minutes)) = zone.split_once(':') {
         let number = |text: &str| {

@@ -1,4 +1,4 @@
-//! All functions and operators with their signatures: what Kubernetes 1.34 offers to rules and policies.
+//! The signatures of all functions and operators that Kubernetes 1.34 offers to rules and policies.
 //!
 //! These are CEL's standard library, optional values, and the libraries strings (version 2), sets, comprehensions with two
 //! variables, and Kubernetes' own: lists, regular expressions, URLs, quantities, IP addresses, CIDRs, semantic versions and
@@ -8,7 +8,8 @@ use crate::types::{Param, Type};
 use hashbrown::HashMap;
 use std::sync::{Arc, LazyLock};
 
-/// What a call costs, beside its arguments. `price.rs` computes it from values, `estimate.rs` from the types.
+/// How the cost of a call is computed, excluding its arguments. `runtime/cost.rs` applies it to values, and
+/// `compiler/estimate.rs` to types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Price {
     /// 1, whatever the arguments are.
@@ -34,7 +35,7 @@ pub enum Price {
     Format,
     /// Every element of a list is read, or every character of a string.
     Traverse,
-    /// A string is read once ([`Price::ParseTarget`]: the one before the dot).
+    /// The string argument is read once. `ParseTarget` reads the receiver instead.
     Parse,
     ParseTarget,
     ParseUrl,
@@ -51,7 +52,7 @@ pub enum Price {
     Validate,
     /// Every element of one list is compared with every one of the other, once or twice.
     Sets(u64),
-    /// The authorizer is asked. An expression can afford this twice.
+    /// An authorization check. The cost limit allows two per expression.
     Authorize,
     /// A selector is parsed.
     Selector,
@@ -63,7 +64,7 @@ pub struct Overload {
     pub member: bool,
     pub args: Vec<Type>,
     pub result: Type,
-    /// The letters in the signature.
+    /// The type parameters of the signature.
     pub letters: Vec<char>,
     pub price: Price,
 }
@@ -215,7 +216,7 @@ const TABLE: &[Row] = &[
     ("format.byte format.date format.datetime", "() kubernetes.NamedFormat", Price::Unit),
 ];
 
-/// Functions that are called with a target.
+/// Member functions, which are called as `target.function()`.
 #[rustfmt::skip]
 const MEMBERS: &[Row] = &[
     ("contains", "string.(string) bool", Price::Contains),
@@ -284,7 +285,7 @@ const MEMBERS: &[Row] = &[
     ("error reason", "kubernetes.authorization.Decision.() string", Price::Unit),
 ];
 
-/// Functions of lists whose elements have one of some types.
+/// List functions with one overload per element type.
 const LISTS: [(&str, &str, &str, Price); 3] = [
     ("int uint double bool duration timestamp string bytes", "list(T).() bool", "isSorted", Price::Traverse),
     ("int uint double duration", "list(T).() T", "sum", Price::Traverse),

@@ -1,4 +1,4 @@
-//! What an expression asks for while it is evaluated, because it is not among the given values.
+//! Callbacks through which an expression reads `variables` and calls the authorizer.
 
 use crate::authority::{Access, Decision};
 use crate::val::{Result, Val};
@@ -10,7 +10,7 @@ pub trait Host<'a> {
     fn authorize(&self, access: &Access, verb: &str) -> Decision;
 }
 
-/// For expressions that have neither `variables` nor `authorizer`.
+/// The host of expressions that have neither `variables` nor `authorizer`.
 pub struct Alone;
 
 impl<'a> Host<'a> for Alone {

@@ -1,7 +1,7 @@
-//! Stops a long computation whose result nobody waits for any more.
+//! Cancels a long computation whose caller has gone away.
 //!
-//! Expressions and schemas are written by users, and can compute for seconds. They call [`check`] between their steps.
-//! An interrupted computation unwinds to [`unless`], so that no caller can take a partial result for a whole one.
+//! Users' expressions and schemas can run for seconds, so evaluators call [`check`] between steps. A cancelled
+//! computation unwinds to [`run_cancellable`], so no caller can mistake a partial result for a complete one.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -14,7 +14,7 @@ thread_local! {
 
 struct Interrupted;
 
-/// The result of `work`; None if it was interrupted because `cancelled` became true.
+/// Runs `work`. Returns None if it was interrupted because `cancelled` became true.
 pub fn unless<T>(cancelled: Arc<AtomicBool>, work: impl FnOnce() -> T) -> Option<T> {
     let outer = CANCELLED.replace(Some(cancelled));
     let result = catch_unwind(AssertUnwindSafe(work));
@@ -26,7 +26,7 @@ pub fn unless<T>(cancelled: Arc<AtomicBool>, work: impl FnOnce() -> T) -> Option
     }
 }
 
-/// Does not return if the current work is cancelled. Outside [`unless`] it does nothing.
+/// Unwinds if the current work is cancelled. Outside [`run_cancellable`] it does nothing.
 pub fn check() {
     if CANCELLED.with_borrow(|cancelled| cancelled.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))) {
         resume_unwind(Box::new(Interrupted));

@@ -1,9 +1,8 @@
-//! What is wrong with an expression, and where. The text is that of Kubernetes: line, column, message, the line itself, and
-//! a mark below the place.
+//! Compile errors in Kubernetes' format: line, column, message, the source line, and a caret below the position.
 
 /// At most this many errors are printed; the others are only counted.
 const PRINTED_MAX: usize = 100;
-/// A longer line is not repeated below its error, in bytes.
+/// Longer source lines are not printed below their errors.
 const LINE_BYTES_MAX: usize = 16_384;
 
 /// One error. `at` is an offset in code points, or None if the error is about the whole expression.
@@ -19,7 +18,7 @@ impl Issue {
     }
 }
 
-/// All errors of an expression, in the order of their places:
+/// Renders all errors of an expression in source order:
 ///
 /// ```text
 /// ERROR: <input>:1:5: undefined field 'x'
@@ -57,7 +56,7 @@ fn one(lines: &[&str], place: Option<(usize, usize)>, message: &str) -> String {
     };
     let mut text = format!("ERROR: <input>:{}:{}: {message}", number + 1, column + 1);
     if let Some(line) = lines.get(number).filter(|line| line.len() <= LINE_BYTES_MAX) {
-        // Wide characters get wide marks, so that the mark stands below its place.
+        // Pad wide characters with wide dots, so that the caret lines up.
         let wide = |c: char| c.len_utf8() > 1;
         let before: String = line.chars().take(column).map(|c| if wide(c) { '\u{ff0e}' } else { '.' }).collect();
         let mark = if line.chars().nth(column).is_some_and(wide) { '\u{ff3e}' } else { '^' };

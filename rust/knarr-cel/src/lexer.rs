@@ -1,10 +1,10 @@
-//! The tokens of an expression. What is no token is reported in the words of ANTLR, which Kubernetes' parser is made with.
+//! The lexer. Its error messages are those of ANTLR, which generates Kubernetes' parser.
 
 use crate::issues::Issue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Operators, brackets and keywords: their text.
+    /// An operator, bracket or keyword.
     Sign(&'static str),
     Float,
     Int,
@@ -17,7 +17,7 @@ pub enum Kind {
     End,
 }
 
-/// A token and where it is: offsets in code points.
+/// A token with its source offsets in code points.
 #[derive(Clone, Copy, Debug)]
 pub struct Token {
     pub kind: Kind,
@@ -25,7 +25,7 @@ pub struct Token {
     pub end: usize,
 }
 
-/// Longer signs come before their beginnings.
+/// Each symbol is listed before its prefixes.
 const SIGNS: [&str; 23] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
     "/",
@@ -37,7 +37,7 @@ struct Lexer<'a> {
     at: usize,
 }
 
-/// All tokens, with an [`Kind::End`] at the end.
+/// Splits the text into tokens, the last of which is [`Kind::End`].
 pub fn tokens(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
     let mut lexer = Lexer { text, at: 0 };
     let mut tokens = Vec::new();
@@ -49,7 +49,7 @@ pub fn tokens(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
                 lexer.at = end;
             }
             Err(stop) => {
-                // The character at which the token could not go on is reported, and skipped, too.
+                // The offending character is included in the message and skipped.
                 let rest: String = text[start..text.len().min(stop + 1)].iter().collect();
                 let shown = rest.replace('\n', "\\n").replace('\t', "\\t").replace('\r', "\\r");
                 issues.push(Issue::new(start as u32, format!("Syntax error: token recognition error at: '{shown}'")));
@@ -81,7 +81,7 @@ impl Lexer<'_> {
         }
     }
 
-    /// The kind and the end of the token that begins here, or the offset at which none could go on.
+    /// Returns the kind and end of the next token, or the offset of the offending character.
     fn token(&self) -> Result<(Kind, usize), usize> {
         let (first, next) = (self.peek(self.at), self.peek(self.at + 1));
         if first.is_ascii_digit() || (first == '.' && next.is_ascii_digit()) {
@@ -152,7 +152,7 @@ impl Lexer<'_> {
         if float { (Kind::Float, end) } else { suffixed(end) }
     }
 
-    /// The end of the string whose quote is at `from`, or where it breaks off.
+    /// Returns the end of the string whose opening quote is at `from`, or the offset of the error.
     fn string(&self, from: usize, raw: bool) -> Result<usize, usize> {
         let quote = self.peek(from);
         let triple = |at| (0..3).all(|i| self.peek(at + i) == quote);
@@ -167,7 +167,7 @@ impl Lexer<'_> {
                     Err(_) => break,
                 }
             }
-            // Not closed: then it is an empty string, and something else.
+            // An unclosed triple quote is read as an empty string followed by another token.
             return Ok(from + 2);
         }
         let mut at = from + 1;
@@ -181,7 +181,7 @@ impl Lexer<'_> {
         Err(at)
     }
 
-    /// One character of a string, or one escape sequence.
+    /// Skips one character or escape sequence of a string.
     fn step(&self, at: usize, raw: bool) -> Result<usize, usize> {
         if raw || self.peek(at) != '\\' {
             return Ok(at + 1);

@@ -1,11 +1,11 @@
 //! CEL, the Common Expression Language, as Kubernetes 1.34 uses it in the rules of custom resources and in admission.
 //!
-//! Knows: the language with its types, Kubernetes' libraries, prices and error messages. Does not know: the schemas of custom
-//! resources, when a rule or policy is evaluated, clocks. An expression is compiled once, to a tree that is evaluated on
-//! [`knarr_value::Value`] without copying data. It is pure: the same input gives the same output, at the same price.
+//! Knows: the language with its types, Kubernetes' libraries, costs and error messages. Does not know: the schemas of
+//! custom resources, when a rule or policy is evaluated, clocks. An expression is compiled once, to a tree that is
+//! evaluated on [`knarr_value::Value`] without copying data. The same input gives the same output at the same cost.
 //!
-//! Start reading at [`Expression`], then [`schema`] (what the data may be), [`functions`] (what can be called), and along the
-//! way of an expression: `parser`, `check`, `plan`, `eval`.
+//! Start reading at [`Expression`], then [`schema`] (the types of data). An expression passes through `syntax/`,
+//! `compiler/` and `runtime/`. The functions that it can call are in `library/`.
 
 #![forbid(unsafe_code)]
 
@@ -80,11 +80,11 @@ pub struct Expression {
 /// Why an expression cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// Syntax or types: every error with its place.
+    /// All syntax and type errors, with their positions.
     Source(String),
     /// A constant part cannot be computed.
     Constant(String),
-    /// The result has another type than it must have.
+    /// The result does not have the required type.
     Result(String),
 }
 
@@ -100,7 +100,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// What an evaluation came to, and what it cost. The cost may exceed the limit by its last step.
+/// The result and cost of an evaluation. The cost may exceed the limit by its last step.
 #[derive(Debug)]
 pub struct Outcome<'a> {
     pub value: Result<Val<'a>>,
@@ -108,7 +108,7 @@ pub struct Outcome<'a> {
 }
 
 impl Expression {
-    /// The first variable's type is what the cost estimate knows about sizes.
+    /// Compiles an expression. The cost estimate takes its size limits from the first variable's type.
     pub fn compile(source: &str, variables: &[Variable]) -> std::result::Result<Self, Error> {
         let typed: Vec<(Str, Type)> = variables
             .iter()
@@ -123,7 +123,7 @@ impl Expression {
         Self::build(source, &typed, names, decl)
     }
 
-    /// places: the names of the variables in the order of the values for an evaluation. decl: of the data, for the estimate.
+    /// `places` lists the variable names in slot order. `decl` has the size limits for the cost estimate.
     fn build(
         source: &str,
         declared: &[(Str, Type)],
@@ -160,17 +160,17 @@ impl Expression {
         self.used.get(variable).copied().unwrap_or(false)
     }
 
-    /// The most that an evaluation may cost, by the sizes that the data may have.
+    /// The estimated worst-case cost of an evaluation.
     pub fn cost_max(&self) -> u64 {
         self.cost_max
     }
 
-    /// variables: in the order in which they were declared. limit: in units of cost; beyond it the evaluation ends.
+    /// Evaluates the expression until its cost exceeds `limit`. `variables` are in declaration order.
     pub fn evaluate<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64) -> Outcome<'a> {
         self.evaluate_with(variables, limit, &host::Alone)
     }
 
-    /// The same, with what the host knows.
+    /// Like [`Self::evaluate`], with a host for `variables` and `authorizer`.
     fn evaluate_with<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64, host: &dyn Host<'a>) -> Outcome<'a> {
         interrupt::check();
         let mut run = eval::Run::new(variables, limit, host);

@@ -1,5 +1,5 @@
-//! What is certain to fail although its types fit: `duration('x')`, `matches('(')`, `'%d'.format(['a'])`, and literals that
-//! mix types, which the checker lets pass where one of them is dynamic.
+//! Finds well-typed expressions that always fail, such as `duration('x')`, `matches('(')` or `'%d'.format(['a'])`. It
+//! also rejects literals with mixed element types, which the checker accepts if one type is dynamic.
 
 use crate::ast::{Ast, Element, Id, Literal, Node};
 use crate::check::Checked;
@@ -25,7 +25,7 @@ impl Linter<'_> {
         self.issues.push(Issue::new(self.ast.at(id), message));
     }
 
-    /// mixed: inside of the arguments of format(), which may have any types.
+    /// `mixed` is set inside the arguments of format(), where literals may mix types.
     fn visit(&mut self, id: Id, mut mixed: bool) {
         if std::mem::replace(&mut self.seen[id.index()], true) {
             return;
@@ -59,7 +59,7 @@ impl Linter<'_> {
         }
     }
 
-    /// All have the type of the first one.
+    /// Checks that all elements have the type of the first.
     fn same(&mut self, elements: impl Iterator<Item = (Id, bool)>, only_once: bool) {
         let mut expected: Option<Type> = None;
         for (id, optional) in elements {
@@ -103,7 +103,7 @@ impl Linter<'_> {
         }
     }
 
-    /// The node whose type the clause cannot show.
+    /// Finds a node whose type the clause cannot format.
     fn unfit(&self, id: Id, clause: Clause) -> Option<Id> {
         let t = self.checked.type_of(id);
         let fits = match (clause, t) {

@@ -113,13 +113,13 @@ pub fn sum<'a>(list: &List<'a>, of: &str) -> Result<Val<'a>> {
     list.iter().try_fold(zero, |sum, item| numbers::add(&sum, &item?))
 }
 
-/// Whether `optional.ofNonZeroValue()` takes the value for nothing.
+/// Whether `optional.ofNonZeroValue()` treats the value as zero.
 pub fn is_zero(value: &Val<'_>) -> bool {
     match value {
         Val::Null | Val::Bool(false) | Val::Int(0) | Val::Uint(0) | Val::Duration(0) => true,
         Val::Double(d) => *d == 0.0,
         Val::Time(t) => t.utc.seconds == -62_135_596_800 && t.utc.nanos == 0,
-        // A declared list or map is never nothing, even if it is empty.
+        // A schema-typed list or map is never zero, even if it is empty.
         declared if declared.is_declared() => false,
         _ => value.size() == Some(0),
     }
@@ -135,7 +135,7 @@ pub fn insert<'a>(map: &mut OwnMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<
     Ok(())
 }
 
-/// `a[b]` fails: there is no such element.
+/// Returns the error of `a[b]` for a missing element.
 pub fn missing<T>(of: &Val<'_>, at: &Val<'_>) -> Result<T> {
     match of {
         Val::List(_) => fault(format!("index out of bounds: {at}")),

@@ -4,8 +4,8 @@ use crate::ast::{ACCUMULATOR, Ast, Element, Fold, Form, Id, Literal, Node};
 use crate::issues::Issue;
 use knarr_value::Str;
 
-/// The expression that a call stands for; None if it is an ordinary call. `at` is the place of all new nodes: the macro's
-/// opening parenthesis.
+/// Expands a macro, or returns None for an ordinary call. All new nodes get the offset `at`, which is that of the
+/// macro's opening parenthesis.
 pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: &[Id]) -> Option<Result<Id, Issue>> {
     let Some(target) = target else {
         return (function == "has" && args.len() == 1).then(|| has(ast, at, args[0]));
@@ -78,7 +78,7 @@ fn double(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Res
     Ok(fold(ast, at, range, first, Some(second), form))
 }
 
-/// Writes the macro in its general form ([`Fold`]).
+/// Builds the comprehension ([`Fold`]) of a macro.
 fn fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: Form) -> Id {
     let accumulator = |ast: &mut Ast| ast.add(at, Node::Ident(ACCUMULATOR.into()));
     let literal = |ast: &mut Ast, value: Literal| ast.add(at, Node::Literal(value));

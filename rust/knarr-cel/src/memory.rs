@@ -1,21 +1,21 @@
-//! Limits the size of the values that an evaluation makes. Kubernetes' costs do not: `x + x` doubles a list for one unit,
-//! and `replace()` is paid for by the length of its argument.
+//! Limits the size of the values that an evaluation creates. Kubernetes' costs do not bound it: `x + x` doubles a list
+//! for one unit, and `replace()` is charged by the length of its input.
 
 use crate::val::{Fault, List, Map, Result, Text, Val};
 
-/// Bytes of one string that a function makes. Concatenating this much exceeds the cost limit of an evaluation.
+/// The maximum size of a string that a function creates. Concatenating this much exceeds the cost limit anyway.
 pub const TEXT_BYTES_MAX: usize = 10 << 20;
-/// Bytes of all values of an evaluation. A part that is used twice counts twice, because it is also read twice.
+/// The maximum total size of an evaluation's values. A shared part counts once per use, because it is read that often.
 const BYTES_MAX: usize = 256 << 20;
-/// Levels of lists, maps and optional values that an expression makes; functions recurse this deep.
+/// The maximum nesting of created lists, maps and optional values. Functions recurse this deep.
 const DEPTH_MAX: usize = 512;
 
-/// Errors: a string of this length must not be made.
+/// Fails if a string of this size exceeds the limit.
 pub fn check_text(bytes: usize) -> Result<()> {
     if bytes > TEXT_BYTES_MAX { Err(Fault::Limit) } else { Ok(()) }
 }
 
-/// The bytes that an evaluation has made so far.
+/// The bytes that an evaluation has allocated so far.
 #[derive(Default)]
 pub struct Memory(usize);
 

@@ -3,7 +3,7 @@
 use knarr_value::formats;
 use knarr_value::time::Timestamp;
 
-/// Every format and the length of its regular expression, which its price depends on.
+/// The name of each format and the length of its regular expression, which determines its cost.
 pub const FORMATS: [(&str, u64); 13] = [
     ("dns1123Label", 30),
     ("dns1123Subdomain", 60),
@@ -20,7 +20,7 @@ pub const FORMATS: [(&str, u64); 13] = [
     ("datetime", 71),
 ];
 
-/// What is wrong with a text; nothing if it has the format.
+/// Returns the reasons why the text does not have the format, if any.
 pub fn validate(format: &str, text: &str) -> Vec<String> {
     let name = format.strip_suffix("Prefix");
     let masked = if name.is_some() { formats::mask_trailing_dash(text) } else { text.into() };
@@ -38,7 +38,7 @@ pub fn validate(format: &str, text: &str) -> Vec<String> {
 }
 
 fn is_uuid(text: &str) -> bool {
-    // The hyphens may be left out, each on its own.
+    // Each hyphen is optional.
     let mut rest = text;
     for (i, length) in [8, 4, 4, 4, 12].into_iter().enumerate() {
         rest = rest.strip_prefix('-').filter(|_| i > 0).unwrap_or(rest);

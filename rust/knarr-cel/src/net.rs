@@ -4,10 +4,10 @@ use crate::val::{Fault, Library, Result, Val, fault, no_overload};
 use knarr_value::quote;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// What is wrong, and the text from where on it is.
+/// The error holds a message and the unparsed rest of the text.
 type Parsed<'s, T> = std::result::Result<T, (&'static str, &'s str)>;
 
-/// An address without a zone. IPv4 addresses within IPv6 are refused, because there are two ways to write them.
+/// Parses an address without a zone. IPv4-mapped IPv6 addresses are rejected as ambiguous.
 pub fn ip(text: &str) -> Result<IpAddr> {
     let (plain, zone) = text.split_once('%').map_or((text, None), |(plain, zone)| (plain, Some(zone)));
     let ip = address(text).map_err(|why| {
@@ -25,7 +25,7 @@ pub fn ip(text: &str) -> Result<IpAddr> {
     }
 }
 
-/// An address and the length of its prefix.
+/// Parses an address and its prefix length.
 pub fn cidr(text: &str) -> Result<(IpAddr, u8)> {
     const WHERE: &str = "network address parse error during conversion from string";
     let wrong = |why: String| {
@@ -173,7 +173,7 @@ pub fn show(ip: &IpAddr) -> String {
     ip.to_string()
 }
 
-/// The address with all bits behind the prefix cleared.
+/// Clears the host bits of an address.
 pub fn masked(ip: &IpAddr, bits: u8) -> IpAddr {
     match ip {
         IpAddr::V4(four) => {

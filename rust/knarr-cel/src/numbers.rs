@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 const SECOND: i64 = 1_000_000_000;
 
-/// The seconds from year 1 to 9999.
+/// The valid Unix times: years 1 to 9999.
 const SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 
 fn int(value: Option<i64>) -> Result<Val<'static>> {
@@ -23,7 +23,6 @@ fn duration(value: Option<i64>) -> Result<Val<'static>> {
     value.map_or_else(|| fault("duration overflow"), |d| Ok(Val::Duration(d)))
 }
 
-/// A time moved by some nanoseconds.
 fn moved(time: &Time, by: i128) -> Result<Val<'static>> {
     let nanos = i128::from(time.utc.seconds) * i128::from(SECOND) + i128::from(time.utc.nanos) + by;
     let seconds = i64::try_from(nanos.div_euclid(SECOND.into())).ok().filter(|s| SECONDS.contains(s));
@@ -122,7 +121,7 @@ pub fn convert<'a>(to: &str, value: &Val<'a>) -> Result<Val<'a>> {
         ("double", Val::Uint(u)) => Some(Val::Double(*u as f64)),
         ("double", Val::Str(s)) => s.parse().ok().map(Val::Double),
         ("int", Val::Uint(u)) => return int(i64::try_from(*u).ok()),
-        // The limits themselves are refused, because they may have been rounded to.
+        // The bounds themselves are rejected, because a value out of range may have been rounded to them.
         ("int", Val::Double(d)) => {
             let fits = *d > i64::MIN as f64 && *d < i64::MAX as f64;
             return int(fits.then_some(*d as i64));

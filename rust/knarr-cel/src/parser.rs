@@ -1,19 +1,19 @@
-//! From tokens to a tree, by the grammar of the CEL specification.
+//! Parses tokens into a syntax tree, following the grammar of the CEL specification.
 //!
-//! After a syntax error it goes on like ANTLR, with which Kubernetes' parser is made: one token is left out or taken for granted,
-//! or what cannot be read is skipped. So mostly the same errors are found, with the same words.
+//! It recovers from syntax errors like ANTLR, which generates Kubernetes' parser: it deletes or inserts one token, or
+//! skips ahead. So it mostly reports the same errors with the same messages.
 
 use crate::ast::{Ast, Element, Entry, Id, Literal, Node};
 use crate::issues::Issue;
 use crate::lexer::{self, Kind, Token};
 use crate::{macros, unquote};
 
-/// Longer expressions are refused, in code points.
+/// The maximum length of an expression, in code points.
 const SOURCE_CHARS_MAX: usize = 100_000;
-/// How often a rule of the grammar may be nested in itself.
+/// The maximum recursion depth of each grammar rule.
 const DEPTH_MAX: usize = 250;
 
-/// Words that no variable can have as its name. They may be fields.
+/// Reserved words, which may name fields but not variables.
 pub(crate) const RESERVED: [&str; 17] = [
     "as",
     "break",
@@ -33,10 +33,10 @@ pub(crate) const RESERVED: [&str; 17] = [
     "void",
     "while",
 ];
-/// What an expression can begin with, as the error says it.
+/// The tokens that can start an expression, as error messages list them.
 const BEGINNINGS: &str = "'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
-/// The rules that may contain themselves, each with its own depth.
+/// The recursive grammar rules, whose depths are counted separately.
 #[derive(Clone, Copy)]
 enum Rule {
     Expr,
@@ -45,7 +45,7 @@ enum Rule {
     Member,
 }
 
-/// The parser cannot go on; the issue is recorded.
+/// A fatal parse error, for which an issue has been recorded.
 struct Stop;
 type Parsed = Result<Id, Stop>;
 
@@ -58,11 +58,11 @@ struct Parser<'a> {
     depth: [usize; 4],
     /// Brackets that are not closed yet.
     open: usize,
-    /// There was a syntax error, and no token has been understood since. Other errors would be its consequences.
+    /// Set from a syntax error until the next matched token. Follow-up errors are suppressed meanwhile.
     lost: bool,
 }
 
-/// The tree and its root. None if something is wrong: then there are issues.
+/// Returns the tree and its root, or None after adding to `issues`.
 pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
     let text: Vec<char> = source.chars().collect();
     if text.len() > SOURCE_CHARS_MAX {
@@ -112,7 +112,7 @@ impl Parser<'_> {
         token
     }
 
-    /// Takes the sign if it is next.
+    /// Consumes the symbol if it is next.
     fn take(&mut self, sign: &str) -> Option<u32> {
         self.is(sign).then(|| self.advance().start as u32)
     }
@@ -125,7 +125,7 @@ impl Parser<'_> {
         self.issues.push(Issue::new(at, message));
     }
 
-    /// Reports an error and goes on.
+    /// Reports an error and returns a placeholder node.
     fn wrong(&mut self, at: u32, message: impl Into<String>) -> Id {
         self.issue(at, message);
         self.ast.add(at, Node::Wrong)
@@ -145,11 +145,11 @@ impl Parser<'_> {
         }
     }
 
-    /// There is no expression where one must be.
+    /// Reports a missing expression and recovers.
     fn no_expression(&mut self, optional: bool) -> Parsed {
         let optional = if optional { "'?', " } else { "" };
         let expected = format!("{{'[', '{{', '(', '.', '-', '!', {optional}{BEGINNINGS}");
-        // If the next token begins one, this one is left out.
+        // Drop this token if the next one starts an expression.
         let extra = self.peek() != Kind::End && begins(self.peek_after(1));
         let what = if extra { "extraneous" } else { "mismatched" };
         self.syntax(&format!("{what} input '{}' expecting {expected}", self.shown()));
@@ -160,7 +160,7 @@ impl Parser<'_> {
         Ok(self.skip())
     }
 
-    /// Skips what cannot be read, up to a token that may follow an expression.
+    /// Skips to a token that may follow an expression.
     fn skip(&mut self) -> Id {
         let at = self.token().start as u32;
         while !self.may_follow(self.open > 0) {
@@ -170,7 +170,7 @@ impl Parser<'_> {
         self.ast.add(at, Node::Wrong)
     }
 
-    /// Whether the next token may follow an expression that stands inside of brackets, or alone.
+    /// Whether the next token may follow an expression. `inside` is set within brackets.
     fn may_follow(&self, inside: bool) -> bool {
         match self.peek() {
             Kind::End => true,
@@ -213,7 +213,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses a rule that may contain itself; on the way out, its depth is as it was before.
+    /// Parses a recursive rule and then restores its depth.
     fn nested(&mut self, rule: Rule, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
         let before = self.depth[rule as usize];
         self.enter(rule)?;
@@ -300,7 +300,7 @@ impl Parser<'_> {
         self.member()
     }
 
-    /// After `!`, ANTLR calls anything extraneous that begins no expression.
+    /// After `!`, ANTLR reports any token that cannot start an expression as extraneous.
     fn nothing_to_negate(&mut self) -> Parsed {
         self.syntax(&format!(
             "extraneous input '{}' expecting {{'[', '{{', '(', '.', '-', '!', {BEGINNINGS}",
@@ -424,7 +424,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Elements up to the closing bracket; a comma may stand before it.
+    /// Parses elements up to the closing bracket. A trailing comma is allowed.
     fn items(&mut self, close: &str, mut item: impl FnMut(&mut Self) -> Result<(), Stop>) -> Result<(), Stop> {
         if !self.is(close) && !self.is(",") {
             item(self)?;
@@ -458,7 +458,7 @@ impl Parser<'_> {
         let token = self.advance();
         let name = self.text(token);
         if RESERVED.contains(&name.as_str()) {
-            // The arguments of a call may be wrong, too, but are not looked at.
+            // Errors in the arguments of such a call are not reported.
             if self.take("(").is_some() {
                 self.args()?;
             }

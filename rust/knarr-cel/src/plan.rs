@@ -1,5 +1,5 @@
-//! From the checked tree to one that can be evaluated: variables have places instead of names, constants are computed, and
-//! regular expressions are compiled.
+//! Turns the checked tree into an executable plan: resolves variables to slots, folds constants, and compiles regular
+//! expressions.
 
 use crate::ast::{Ast, Fold, Form, Id, Literal, Node};
 use crate::calls::{self, Function};
@@ -17,7 +17,7 @@ pub type Pair = Box<(Op, Op)>;
 #[derive(Debug)]
 pub enum Op {
     Constant(Val<'static>),
-    /// A variable by its place.
+    /// The slot of a variable.
     Variable(usize),
     Select(Box<Op>, Str),
     Has(Box<Op>, Str),
@@ -57,7 +57,7 @@ pub enum Op {
         price: Price,
         guard: Guard,
     },
-    /// The pattern is the second argument; here it is if it is constant.
+    /// A call whose second argument is a pattern. A constant pattern is compiled in advance.
     Regex {
         name: Str,
         args: Vec<Op>,
@@ -88,10 +88,10 @@ pub enum Op {
     },
 }
 
-/// The overloads that a call may have. Empty if the types of its arguments are certain.
+/// The overloads to check at run time. Empty if the argument types are known statically.
 pub type Guard = Vec<&'static Overload>;
 
-/// Adds, subtracts and so on.
+/// An arithmetic operator.
 pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::val::Result<Val<'a>>;
 
 #[derive(Debug)]
@@ -115,7 +115,7 @@ pub enum LoopKind {
 }
 
 impl Op {
-    /// Whether the operation looks something up. Such a lookup costs one unit, and in a branch of `?:` nothing.
+    /// Whether the operation is a lookup. A lookup costs one unit, except in a branch of `?:`.
     pub fn is_lookup(&self) -> bool {
         matches!(self, Op::Variable(_) | Op::Select(..) | Op::OptionalSelect(..) | Op::Index(_) | Op::OptionalIndex(_))
     }
@@ -129,7 +129,7 @@ struct Planner<'a> {
 
 type Planned = Result<Op, String>;
 
-/// Errors: why a constant part cannot be computed.
+/// Builds the plan. Fails if a constant subexpression cannot be evaluated.
 pub fn plan(ast: &Ast, root: Id, checked: &Checked, variables: Vec<Str>) -> Planned {
     Planner { ast, checked, variables }.plan(root)
 }
@@ -219,7 +219,7 @@ impl Planner<'_> {
             "@in" => {
                 let sides = self.pair(args)?;
                 match &sides.1 {
-                    // Nothing is in an empty list, so the value is not even looked at.
+                    // An empty list contains nothing, so the value is not evaluated.
                     Op::Constant(Val::List(list)) if price == Price::InList && list.is_empty() => {
                         Op::Constant(Val::Bool(false))
                     }
@@ -276,7 +276,7 @@ impl Planner<'_> {
         Ok(Op::Regex { name: function.into(), args, pattern, price, guard })
     }
 
-    /// The binding in a branch that a macro for optional values made.
+    /// Recognizes the binding that `optMap` or `optFlatMap` expands to.
     fn binding(ast: &Ast, branch: Id) -> Option<(&Fold, bool, bool)> {
         let bound = |id: Id, flat: bool| match ast.node(id) {
             Node::Fold(fold) => match fold.form {
@@ -291,7 +291,7 @@ impl Planner<'_> {
         }
     }
 
-    /// `has_value` is a call of the target.
+    /// Plans `optMap` or `optFlatMap`. `has_value` is the call `target.hasValue()`.
     fn bind(&mut self, has_value: Id, fold: &Fold, used: bool, flat: bool) -> Planned {
         let target = match self.ast.node(has_value) {
             Node::Call { target: Some(target), .. } => *target,

@@ -1,24 +1,22 @@
-//! What a call costs, from its arguments: Kubernetes' rules, in its units. A unit takes some 50 ns there.
+//! Computes the cost of a call from its arguments, by Kubernetes' rules. One unit takes about 50 ns in Kubernetes.
 
 use crate::functions::{Overload, Price};
 use crate::names::FORMATS;
 use crate::val::{Library, Val};
 
-/// Reading a character.
+/// The cost of reading one character.
 const READ: f64 = 0.1;
-/// Trying a character of a regular expression.
+/// The cost per character of a regular expression.
 const MATCH: f64 = 0.25;
 
-/// Asking the authorizer.
 const AUTHORIZE: u64 = 350_000;
 
-/// Parsing a selector: it is read, and there may be a requirement for every second character.
+/// The cost of parsing a selector, which may have one requirement per two characters.
 fn selector(size: u64) -> u64 {
     10 + read(size, 1.0) + size.div_ceil(2) * 50
 }
 
-/// The price of a call that may have any of these overloads. Mostly the function decides; where the overload does, several
-/// of them cost one unit.
+/// Chooses the cost rule of a call. If the rule depends on the overload and several match, the call costs one unit.
 pub fn of(overloads: &[&Overload]) -> Price {
     match overloads {
         [one] => one.price,
@@ -56,7 +54,7 @@ fn size(value: Option<&Val<'_>>) -> u64 {
     }
 }
 
-/// Every element and character of a value.
+/// The cost of reading every element and character of a value.
 fn traverse(value: &Val<'_>) -> u64 {
     match value {
         Val::Str(s) => (s.len() as f64 * READ) as u64,

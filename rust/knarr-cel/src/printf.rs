@@ -1,10 +1,10 @@
-//! `'%s has %d'.format([a, b])`.
+//! String formatting: `'%s has %d'.format([a, b])`.
 
 use crate::memory::{TEXT_BYTES_MAX, check_text};
 use crate::numbers;
 use crate::val::{Result, Val, fault, go_float};
 
-/// What follows a `%`.
+/// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Clause {
     Text,
@@ -20,7 +20,7 @@ const PRECISION: usize = 6;
 
 type Said<T> = std::result::Result<T, String>;
 
-/// The format with each clause replaced by what `argument` says for its position.
+/// Replaces each clause of the format with the text that `argument` returns for its position.
 pub fn fill(format: &str, count: usize, mut argument: impl FnMut(usize, Clause) -> Said<String>) -> Said<String> {
     let mut out = String::with_capacity(format.len());
     let mut rest = format;
@@ -79,7 +79,7 @@ fn clause(text: &str) -> Said<(Clause, &str)> {
     Ok((clause, chars.as_str()))
 }
 
-/// Why a clause cannot show a type.
+/// The error message for a type that a clause cannot format.
 pub fn unfit(clause: Clause, type_name: &str) -> String {
     let rule = match clause {
         Clause::Text => {
@@ -149,7 +149,7 @@ fn one(clause: Clause, value: &Val<'_>) -> Said<String> {
     })
 }
 
-/// The numbers that JSON does not have may be given as strings.
+/// NaN and the infinities may be given as strings, because JSON lacks them.
 fn number(clause: Clause, value: &Val<'_>) -> Said<f64> {
     match value {
         Val::Double(d) => Ok(*d),
@@ -171,7 +171,7 @@ fn special(value: f64) -> String {
     .to_owned()
 }
 
-/// American digits: 1,234.50.
+/// Inserts thousands separators: 1,234.50.
 fn grouped(text: &str) -> String {
     let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     let (sign, digits) = whole.strip_prefix('-').map_or(("", whole), |digits| ("-", digits));
@@ -185,7 +185,7 @@ fn grouped(text: &str) -> String {
     out + fraction
 }
 
-/// 1.5×10⁰³
+/// Converts to scientific notation: 1.5×10⁰³.
 fn scientific(text: &str) -> String {
     let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = exponent.strip_prefix('-').map_or(("", exponent), |e| ("\u{207b}", e));
@@ -208,7 +208,7 @@ fn shown(value: &Val<'_>) -> Said<String> {
     }
 }
 
-/// `%s` of a list or map, and of what is inside, which is quoted.
+/// Formats a list, a map or one of their elements for `%s`. Strings are quoted.
 fn inner(value: &Val<'_>, written: &mut Written) -> Said<String> {
     let quoted = |s: &str| knarr_value::quote(s);
     let text = match value {

@@ -1,7 +1,7 @@
-//! The declared types of data: what the checker may assume about a value, and how its JSON is read.
+//! Type declarations for data. They drive type checking and the conversion of JSON to CEL values.
 //!
-//! Whoever has a schema translates it into a [`Decl`] once. The sizes are upper limits, which the cost estimate needs; where
-//! a schema sets none, they follow from the largest request that Kubernetes accepts.
+//! Callers translate a schema into a [`Decl`] once. Its sizes are upper limits for the cost estimate. If the schema
+//! sets none, they follow from the largest request that Kubernetes accepts.
 
 use knarr_value::Str;
 use std::sync::Arc;
@@ -13,17 +13,17 @@ const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 pub struct Decl {
     pub kind: Kind,
     pub nullable: bool,
-    /// The most characters, bytes, elements or entries.
+    /// The maximum number of characters, bytes, elements or entries.
     pub size_max: u64,
-    /// The fewest bytes of JSON.
+    /// The minimum size of a value as JSON.
     pub bytes_min: u64,
 }
 
 #[derive(Clone, Debug)]
 pub enum Kind {
-    /// Nothing is known. Fields of this kind do not exist for expressions; only comparisons of whole objects see them.
+    /// The type is unknown. Expressions cannot select such a field, but it counts when objects are compared.
     Unknown,
-    /// Each value has the type that its JSON shows.
+    /// The type follows from the JSON value at run time.
     Dynamic,
     IntOrString,
     Bool,
@@ -46,13 +46,13 @@ pub enum Kind {
 pub enum Merge {
     Atomic,
     Set,
-    /// By the values of these fields.
+    /// Items are identified by these key fields.
     Keys(Vec<Str>),
 }
 
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// As expressions write it; `None` if they cannot ([`crate::escape`]).
+    /// The escaped name for expressions; `None` if it cannot be escaped ([`crate::escape`]).
     pub name: Option<Str>,
     pub json_name: Str,
     pub decl: Arc<Decl>,
@@ -94,7 +94,7 @@ impl Decl {
         Self::new(Kind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n * 4), 1)
     }
 
-    /// A string, by its format. `longest` is the length of the longest value if they are enumerated.
+    /// Declares a string with a format. For an enum, `longest` is the length of its longest value.
     pub fn string(format: &str, length_max: Option<u64>, longest: Option<u64>) -> Self {
         match format {
             "byte" => Self::new(Kind::Bytes, length_max.unwrap_or(REQUEST_BYTES_MAX - 2), 2),

@@ -10,7 +10,7 @@ pub struct Semver {
     before: Vec<Part>,
 }
 
-/// A part of what follows the hyphen. Numbers come before words.
+/// A pre-release identifier. Numeric ones sort before alphanumeric ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Part {
     Number(u64),
@@ -59,7 +59,7 @@ impl Semver {
         Ok(Self { numbers, before })
     }
 
-    /// Also `v1.2` and `01.2.3`.
+    /// Like `parse`, but also accepts `v1.2` and `01.2.3`.
     pub fn parse_loosely(text: &str) -> Result<Self> {
         let text = text.strip_prefix('v').unwrap_or(text);
         let mut parts: Vec<String> = text.splitn(3, '.').map(without_zeros).collect();
@@ -94,7 +94,7 @@ fn part(text: &str) -> Result<Part> {
     }
 }
 
-/// A version comes after its own previews. What was built does not matter.
+/// A release sorts after its pre-releases. Build metadata is ignored.
 impl Ord for Semver {
     fn cmp(&self, other: &Self) -> Ordering {
         self.numbers.cmp(&other.numbers).then_with(|| match (self.before.is_empty(), other.before.is_empty()) {

@@ -51,7 +51,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     })
 }
 
-/// The byte at which a character begins; also the end.
+/// Converts a character index, which may equal the length, to a byte offset.
 fn position(s: &str, at: i64) -> Result<usize> {
     let found = usize::try_from(at).ok().and_then(|at| s.char_indices().map(|(i, _)| i).chain([s.len()]).nth(at));
     found.map_or_else(|| fault(format!("index out of range: {at}")), Ok)
@@ -79,7 +79,7 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
     if start == s.len() {
         return Ok(-1);
     }
-    // The part may begin at `from`, so it ends at most its own length behind that.
+    // A match may start at `from`, so search one match length beyond it.
     let mut end = s.len().min(start + part.len());
     while !s.is_char_boundary(end) {
         end -= 1;
@@ -98,7 +98,7 @@ fn replace<'a>(s: &str, old: &str, new: &str, n: i64) -> Result<Val<'a>> {
 fn split<'a>(s: &str, separator: &str, n: i64) -> Val<'a> {
     let limit = usize::try_from(n).unwrap_or(usize::MAX);
     let parts: Vec<Val<'a>> = if separator.is_empty() {
-        // Each character; the last one is followed by the rest.
+        // Split into characters; the last part takes the rest.
         let mut parts: Vec<&str> = Vec::new();
         let mut rest = s;
         while let Some(c) = rest.chars().next()

@@ -1,4 +1,4 @@
-//! The types of expressions: what they are called, and which may stand for which.
+//! The types of expressions, their names, and unification.
 
 use crate::schema::{Decl, Kind};
 use knarr_value::Str;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 #[derive(Clone, Debug)]
 pub enum Type {
-    /// The type of what is wrong already; it causes no further errors.
+    /// The type of an invalid expression. It suppresses follow-up errors.
     Error,
     Dyn,
     Null,
@@ -32,7 +32,7 @@ pub enum Type {
     Optional(Arc<Type>),
     /// The type of types.
     Type(Option<Arc<Type>>),
-    /// A type that is not known yet: a letter in a signature, or a number given by the checker.
+    /// A type parameter: a letter in a signature, or a numbered one that the checker creates.
     Param(Param),
 }
 
@@ -65,7 +65,7 @@ impl Type {
         matches!(self, Type::Dyn | Type::Error)
     }
 
-    /// Whether a value has this type for certain.
+    /// Whether the type is fully known at compile time.
     pub fn is_certain(&self) -> bool {
         !self.is_dyn_or_error() && self.parts().into_iter().flatten().all(Type::is_certain)
     }
@@ -95,7 +95,7 @@ impl Type {
         }
     }
 
-    /// The whole type with such names: `map(string, google.protobuf.Timestamp)`.
+    /// The name with its parameters: `map(string, google.protobuf.Timestamp)`.
     pub fn full_name(&self) -> String {
         match self.parts() {
             [Some(a), Some(b)] => format!("{}({}, {})", self.name(), a.full_name(), b.full_name()),
@@ -113,7 +113,7 @@ impl Type {
         }
     }
 
-    /// The same type, or with `params`, one that differs in parameters only.
+    /// Whether two types are equal, optionally ignoring type parameters.
     pub fn is(&self, other: &Type, ignore_params: bool) -> bool {
         let same = match (self, other) {
             (Type::Param(a), Type::Param(b)) => ignore_params || a == b,
@@ -127,7 +127,7 @@ impl Type {
     }
 }
 
-/// As errors show it: `map(string, int)`.
+/// Formats the type for errors: `map(string, int)`.
 impl fmt::Display for Type {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -146,17 +146,18 @@ impl fmt::Display for Type {
     }
 }
 
-/// The parts of types that one use of [`Known`] may visit, and all uses together. Each `.map(x, {x: x})` doubles a type.
+/// How many type nodes one unification may visit, and how many all may visit in total. Each `.map(x, {x: x})` doubles
+/// the size of a type.
 const STEPS_MAX: usize = 1_000;
 const ALL_STEPS_MAX: usize = 2_000_000;
 
-/// What the parameters stand for, as far as it is known.
+/// The types that have been inferred for type parameters.
 #[derive(Debug, Default)]
 pub struct Known {
     types: BTreeMap<Param, Type>,
-    /// What the current [`Known::agree`] has replaced.
+    /// The undo log of the current unification.
     replaced: Vec<(Param, Option<Type>)>,
-    /// Steps of the current use, and of all uses.
+    /// The steps of the current unification or substitution.
     steps: Cell<(usize, usize)>,
 }
 
@@ -181,7 +182,7 @@ impl Known {
         }
     }
 
-    /// Counts the visit of a type that may have parts. False: too many.
+    /// Counts the visit of a composite type. Returns false once a limit is exceeded.
     fn step(&self, t: &Type) -> bool {
         if matches!(t, Type::Param(_)) || t.parts()[0].is_some() {
             self.steps.update(|(steps, all)| (steps + 1, all + 1));
@@ -189,7 +190,7 @@ impl Known {
         !self.is_exhausted()
     }
 
-    /// The type with all that is known filled in. What is not known becomes dyn, if `all`.
+    /// Replaces type parameters with their inferred types. With `all`, unresolved ones become dyn.
     pub fn fill(&self, t: &Type, all: bool) -> Type {
         self.begin_use();
         self.filled(t, all)
@@ -211,7 +212,7 @@ impl Known {
         }
     }
 
-    /// Whether all pairs agree. If so, what follows about parameters is remembered; if not, nothing is.
+    /// Unifies all pairs. If that fails, no inferred type is kept.
     pub fn agree(&mut self, pairs: &[(&Type, &Type)]) -> bool {
         self.begin_use();
         self.replaced.clear();
@@ -232,7 +233,7 @@ impl Known {
         if let Type::Param(param) = b {
             match self.substitute(a, *param) {
                 Some(valid) => return valid,
-                // `b` cannot stand for `a`, because it would contain itself; `a` may be a parameter, too.
+                // Binding `b` to `a` would make a recursive type. If `a` is a parameter too, try the reverse.
                 None if !matches!(a, Type::Param(_)) => return false,
                 None => {}
             }
@@ -259,7 +260,7 @@ impl Known {
         }
     }
 
-    /// Whether the parameter can stand for the type; None if it would contain itself.
+    /// Binds the parameter to the type if they are compatible. Returns None if the type would be recursive.
     fn substitute(&mut self, t: &Type, param: Param) -> Option<bool> {
         if matches!(t, Type::Param(p) if *p == param) {
             return Some(true);
@@ -293,7 +294,7 @@ impl Known {
     }
 }
 
-/// The less specific of two types that agree.
+/// The less specific of two compatible types.
 pub fn most_general<'a>(a: &'a Type, b: &'a Type) -> &'a Type {
     if covers(a, b) { a } else { b }
 }
@@ -310,7 +311,7 @@ fn covers(a: &Type, b: &Type) -> bool {
 }
 
 impl Decl {
-    /// The type of the value. `name` is what an object's type is called; those inside are named after their place.
+    /// The CEL type of this declaration. An object type is called `name`; nested ones are named by their paths.
     pub fn type_named(self: &Arc<Self>, name: &str) -> Type {
         match &self.kind {
             Kind::Unknown | Kind::Dynamic | Kind::IntOrString => Type::Dyn,

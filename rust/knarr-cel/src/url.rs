@@ -6,10 +6,10 @@ use std::fmt;
 #[derive(Debug, Default)]
 pub struct Url {
     pub scheme: String,
-    /// What follows the scheme if that is no slash: `mailto:x`.
+    /// The text after the scheme if it does not start with a slash, as in `mailto:x`.
     opaque: String,
     pub user: Option<String>,
-    /// With the port, without escapes.
+    /// The unescaped host, including the port.
     pub host: String,
     path: String,
     pub query: Option<String>,
@@ -18,15 +18,15 @@ pub struct Url {
 
 type Result<T> = std::result::Result<T, String>;
 
-/// What a request may name: an absolute URL, or a path. Errors: Go's text.
+/// Parses an absolute URL or an absolute path. Errors have Go's text.
 pub fn parse(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
-    // Go reads it twice: a request has no fragment, a URL has.
+    // Kubernetes parses twice, because a request URI keeps the fragment in its path or query.
     Url::read(text, true).map_err(wrap)?;
     reference(text)
 }
 
-/// Any URL, also a relative one. Errors: Go's text.
+/// Parses any URL, including a relative one. Errors have Go's text.
 pub fn reference(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
     let (before, fragment) = text.split_once('#').unwrap_or((text, ""));
@@ -129,7 +129,7 @@ impl Url {
         plain.bytes().map(|b| if kept(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
     }
 
-    /// The values of the query, by name. What cannot be read is left out.
+    /// The query parameters by name. Malformed ones are skipped.
     pub fn pairs(&self) -> Vec<(String, Vec<String>)> {
         let mut pairs: Vec<(String, Vec<String>)> = Vec::new();
         let parts = self.query.as_deref().unwrap_or("").split('&');
@@ -160,7 +160,7 @@ fn scheme(text: &str) -> Result<(&str, &str)> {
     Ok(("", text))
 }
 
-/// Replaces `%41`. In a host, only what is not ASCII may be escaped, and few other characters are allowed.
+/// Decodes escapes such as `%41`. A host may escape only non-ASCII bytes, and allows few special characters.
 fn unescape(text: &str, host: bool) -> Result<String> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -1,5 +1,5 @@
-//! The values that expressions work with. Data stays where it is: lists, maps and strings borrow from the JSON, and get their
-//! types from a [`Decl`] when they are looked at.
+//! Run-time values. Lists, maps and strings borrow from the JSON without copying, and get their types from a [`Decl`]
+//! on access.
 
 pub use crate::fault::{Fault, Result, fault, no_overload};
 use crate::formats;
@@ -61,7 +61,7 @@ pub enum Library {
     Ip(IpAddr),
     Cidr(IpAddr, u8),
     Url(crate::url::Url),
-    /// A quantity, and whether Kubernetes takes it for a whole number: `1000m` is none.
+    /// A quantity, and whether Kubernetes treats it as an integer (it does not for `1000m`).
     Quantity(Quantity, bool),
     Semver(crate::semver::Semver),
     Format(&'static str),
@@ -141,7 +141,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// The same value, without counting references where that is possible.
+    /// Borrows the value, avoiding reference counting where possible.
     pub fn borrow(&'a self) -> Val<'a> {
         match self {
             Val::Str(s) => Val::Str(Text::Borrowed(s)),
@@ -178,7 +178,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Whether the value has a type. Of a list or map, only the first entry is looked at, as in Kubernetes.
+    /// Whether the value has type `t`. As in Kubernetes, only the first entry of a list or map is checked.
     pub fn is(&self, t: &Type) -> bool {
         match (t, self) {
             (Type::Dyn | Type::Param(_), _) => true,
@@ -192,7 +192,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// What `size()` yields; None if the value has no size.
+    /// The result of `size()`; None if the value has no size.
     pub fn size(&self) -> Option<u64> {
         Some(match self {
             Val::Str(s) if s.is_ascii() => s.len() as u64,
@@ -205,13 +205,13 @@ impl<'a> Val<'a> {
     }
 }
 
-/// The value of a string with a format, as the schema's validation accepts it.
+/// Parses a string according to its schema format.
 fn formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
     let (value, name) = match kind {
         Kind::Bytes => (formats::base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
         Kind::Duration => (formats::long_duration(text).map(Val::Duration), "duration"),
         Kind::Date => (formats::time(&format!("{text}T00:00:00Z")).map(Val::Time), "date formatted string"),
-        // The format may be without an offset, and empty.
+        // The text may be empty or lack a time zone offset.
         _ => {
             let parsed = match text {
                 "" => formats::time("1970-01-01T00:00:00Z"),
@@ -240,7 +240,7 @@ pub fn go_float(value: f64) -> String {
     format!("{digits}e{}{:02}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
 }
 
-/// As errors show a value: Go's `%v`.
+/// Formats the value for errors, like Go's `%v`.
 impl fmt::Display for Val<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -258,9 +258,9 @@ impl fmt::Display for Val<'_> {
 #[derive(Clone, Debug)]
 pub enum List<'a> {
     Json(&'a [Value], &'a Decl),
-    /// A list that an expression made. It is compared and added like the declared one that it comes from.
+    /// A computed list. It keeps the list type of the schema-typed list that it is derived from.
     Own(Arc<Vec<Val<'a>>>, Option<&'a Decl>),
-    /// The sum of two lists, and their length.
+    /// A lazy concatenation of two lists, and its length.
     Sum(Arc<(List<'a>, List<'a>)>, usize),
 }
 
@@ -384,7 +384,7 @@ impl<'a> Map<'a> {
     }
 }
 
-/// A map that an expression made. Its keys are scalars. The entries keep their order.
+/// A computed map with scalar keys, in insertion order.
 #[derive(Clone, Debug, Default)]
 pub struct OwnMap<'a> {
     entries: Vec<(Val<'a>, Val<'a>)>,
@@ -444,7 +444,7 @@ pub fn same_scalar(a: &Val<'_>, b: &Val<'_>) -> bool {
     }
 }
 
-/// The order of two numbers of any type; None if one is no number, or NaN.
+/// Compares numbers of any type. Returns None for NaN and for other values.
 pub fn compare_numbers(a: &Val<'_>, b: &Val<'_>) -> Option<Ordering> {
     match (a, b) {
         (Val::Int(a), Val::Int(b)) => Some(a.cmp(b)),

@@ -75,7 +75,7 @@ fn part<'v>(of: &'v Value, name: &str) -> &'v Value {
     of.get(name).unwrap_or(&NULL)
 }
 
-/// Applied to a whole policy: all of its expressions, in an environment that grows with each variable.
+/// Checks a whole policy: all of its expressions, in an environment that grows with each variable.
 fn expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
     let old = scope.old.map(|old| part(old, "spec"));
@@ -148,7 +148,7 @@ fn validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &
         compile(source, environment, &[Type::Bool], path.child("expression"), errors);
     }
     if !computed.trim().is_empty() {
-        // Messages may not ask about permissions.
+        // Message expressions cannot use the authorizer.
         let environment = environment.without_authorizer();
         compile(computed, &environment, &[Type::Str], path.child("messageExpression"), errors);
     } else if !computed.is_empty() {
@@ -164,7 +164,7 @@ fn validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &
     }
 }
 
-/// policy: its name, which is the first part of the annotation's key.
+/// Validates an audit annotation, whose key is prefixed with the name `policy`.
 fn annotation(one: &Value, policy: &str, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let (key, source) = (text(one, "key"), text(one, "valueExpression"));
     if policy.is_empty() {
@@ -238,7 +238,7 @@ fn actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// The place in the policy that a warning of the type check is about.
+/// Validates the `fieldRef` of a type checking warning.
 fn field_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given = scope.value.as_str().unwrap_or("").trim();
     if given.is_empty() {

@@ -20,7 +20,7 @@ fn service(api_service: &Value) -> Option<&Value> {
     api_service.path(&["spec", "service"]).filter(|service| !service.is_null())
 }
 
-/// Applied to the object: its name is VERSION.GROUP.
+/// Checks the object: its name is VERSION.GROUP.
 fn name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let object = scope.value;
     let required = format!("{}.{}", object.str_at(&["spec", "version"]), object.str_at(&["spec", "group"]));
@@ -31,7 +31,7 @@ fn name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `spec.caBundle` of an APIService without a Service.
+/// Checks `spec.caBundle` of an APIService without a Service.
 fn local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bytes = scope.value.as_str().unwrap_or_default().trim_end_matches('=').len() * 3 / 4;
     if bytes > 0 {

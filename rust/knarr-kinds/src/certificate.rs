@@ -1,4 +1,4 @@
-//! CertificateSigningRequest: the name of its signer, and how it is shown.
+//! CertificateSigningRequest: validation of the signer name, and table cells.
 
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;

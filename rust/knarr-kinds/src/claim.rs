@@ -27,7 +27,7 @@ const RESIZE_STATES: [&str; 5] = [
     "NodeResizePending",
 ];
 
-/// Applied to the list of modes; errors name the list.
+/// Checks the list of modes; errors name the list.
 fn access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let modes: Vec<&str> = scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
     for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
@@ -39,7 +39,7 @@ fn access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the spec: a claim must request storage.
+/// Checks the spec: a claim must request storage.
 fn storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let resources = scope.path.field("resources");
     let path = resources.key("storage").text();
@@ -56,15 +56,15 @@ fn asked(spec: &Value, list: &str) -> Option<Quantity> {
     Quantity::parse(spec.path(&["resources", list, "storage"])?.as_str()?).ok()
 }
 
-/// Applied to a claim template of a StatefulSet: warns about fractions of a byte. Kubernetes omits `spec` from the path
-/// on create, and writes it `Spec` on update.
+/// Checks a claim template of a StatefulSet: warns about fractions of a byte. Kubernetes omits `spec` from the path on
+/// create, and writes it `Spec` on update.
 fn template_warnings(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let written = scope.path.field("Spec");
     let spec: &Path<'_> = if scope.old.is_some() { &written } else { scope.path };
     warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
 }
 
-/// Applied to the spec of a claim.
+/// Checks the spec of a claim.
 pub fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     warn_about_fractions(scope.value, scope.path, lines);
 }
@@ -79,7 +79,7 @@ pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<Field
     }
 }
 
-/// Applied to the status of a claim: its amounts, and the states of a resize.
+/// Checks the status of a claim: its amounts, and the states of a resize.
 pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
     for (name, amount) in entries("capacity") {
@@ -100,7 +100,7 @@ pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Storage, or a driver's own resource. Returns whether the name is valid.
+/// Checks that the name is `storage` or a driver's own resource, and returns whether it is valid.
 fn resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     errors.extend(formats::qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)));

@@ -18,7 +18,7 @@ pub const NATIVES: Natives = Natives {
 /// A field of Kubernetes' internal DaemonSet, which is an annotation in apps/v1.
 const GENERATION: &str = "deprecated.daemonset.template.generation";
 
-/// Applied to `updateStrategy.rollingUpdate`: either pods may be missing for a while, or there may be additional ones.
+/// Checks that exactly one of maxUnavailable and maxSurge is non-zero.
 fn rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     bounds(scope, &["maxUnavailable", "maxSurge"], errors);
     let surge = scope.get("maxSurge");

@@ -26,7 +26,7 @@ fn base64_len(text: &str) -> usize {
     (text.len() / 4 * 3).saturating_sub(padding)
 }
 
-/// Applied to the object. A Secret's `data` is base64, a ConfigMap's is text; `binaryData` is always base64.
+/// Checks the object. A Secret's `data` is base64, a ConfigMap's is text; `binaryData` is always base64.
 fn size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let secret = scope.value.get("type").is_some();
     let mut total = 0;
@@ -52,7 +52,7 @@ fn size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the object on update: an immutable object stays immutable, with the same data.
+/// Checks the object on update: an immutable object stays immutable, with the same data.
 fn immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     if old.get("immutable").and_then(Value::as_bool) != Some(true) {
@@ -69,7 +69,7 @@ fn immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a Secret: its type requires certain keys.
+/// Checks a Secret: its type requires certain keys.
 fn secret_type(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     use base64::Engine;
     let path = scope.path.field("data");

@@ -79,7 +79,7 @@ fn remove(value: &mut Value, field: &str) {
     }
 }
 
-/// A request of the claim to which a rule is applied.
+/// Finds a request by name in the claim that is being validated.
 fn request<'v>(scope: &Scope<'v>, name: &str) -> Option<&'v Value> {
     const PLACES: [&[&str]; 2] = [&["requests"], &["spec", "devices", "requests"]];
     let with_requests = |frame: &'v Frame<'v>| {
@@ -181,7 +181,7 @@ fn parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the attributes of a device: each has exactly one value.
+/// Checks the attributes of a device: each has exactly one value.
 fn attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, attribute) in scope.value.as_map().into_iter().flatten() {
         let path = scope.path.key(name);
@@ -225,7 +225,7 @@ fn is_version(version: &str) -> bool {
         && build.is_none_or(|build| build.split('.').all(word))
 }
 
-/// Applied to the spec of a slice: exactly one field selects the nodes that have its devices.
+/// Checks the spec of a slice: exactly one field selects the nodes that have its devices.
 fn slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut set = Vec::new();
     match scope.get("nodeName").as_str() {
@@ -268,7 +268,7 @@ fn slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the status of a claim: a driver may report only devices that are allocated to the claim.
+/// Checks the status of a claim: a driver may report only devices that are allocated to the claim.
 fn allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let key = |device: &Value| ["driver", "pool", "device"].map(|field| text(device, field).to_owned());
     let results = scope.value.path(&["allocation", "devices", "results"]).and_then(Value::as_list).unwrap_or(&[]);

@@ -10,7 +10,7 @@ use crate::workload::bounds;
 pub const NATIVES: Natives =
     Natives { rules: &[("disruptionBounds", Rule::Plain(disruption_bounds))], ..Natives::NONE };
 
-/// Applied to the spec, which is printed like Go's internal struct.
+/// Checks that minAvailable and maxUnavailable are not both set. The error prints Go's internal struct.
 fn disruption_bounds(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if !scope.get("minAvailable").is_null() && !scope.get("maxUnavailable").is_null() {
         let shown = value!({

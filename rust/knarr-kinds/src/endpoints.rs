@@ -52,7 +52,7 @@ fn special(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to an EndpointSlice: all addresses must have the slice's address type.
+/// Checks an EndpointSlice: all addresses must have the slice's address type.
 fn slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let kind = scope.text("addressType");
     let list = scope.path.field("endpoints");

@@ -32,7 +32,7 @@ struct Names {
 const CORE: Names = Names { object: "involvedObject", controller: "reportingComponent", message: "message" };
 const EVENTS: Names = Names { object: "regarding", controller: "reportingController", message: "note" };
 
-/// Applied to an Event of core v1.
+/// Checks an Event of core v1.
 fn legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check(scope, &CORE, errors);
 }
@@ -83,7 +83,7 @@ fn check(scope: &Scope<'_>, names: &Names, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
+/// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
 fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check(scope, &EVENTS, errors);
     let unset = |field: &str, path: &str, errors: &mut Vec<FieldError>| {

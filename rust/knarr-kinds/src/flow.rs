@@ -26,7 +26,7 @@ const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list",
 /// Bits of a request's hash that select its queues.
 const HASH_BITS: u32 = 60;
 
-/// Applied to `distinguisherMethod`. Shown as Go's internal struct.
+/// Checks `distinguisherMethod`. Shown as Go's internal struct.
 fn distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given = scope.text("type");
     if !matches!(given, "ByNamespace" | "ByUser") {
@@ -35,7 +35,7 @@ fn distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to one of a schema's rules: which requests of its subjects match.
+/// Validates one rule of a FlowSchema.
 fn rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (resources, others) = (list(scope.value, "resourceRules"), list(scope.value, "nonResourceRules"));
     if resources.is_empty() && others.is_empty() {
@@ -93,8 +93,8 @@ fn verbs(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A list contains names, or only `*`. Returns whether there is nothing more to check. missing: the detail if it is
-/// empty.
+/// Checks that a list has names or only `*`, and returns whether its items need no further checks. `missing` is the
+/// error detail for an empty list.
 fn all_or_some(
     rule: &Value,
     at: &Path<'_>,
@@ -131,7 +131,7 @@ fn wrong_url(url: &str) -> Option<&'static str> {
     }
 }
 
-/// Applied to `queuing`: a hash selects some of the queues for each flow.
+/// Checks that `handSize` fits the number of queues and the bits of the hash.
 fn hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let number = |field: &str| scope.get(field).as_i64().unwrap_or(0);
     let (hand, queues) = (number("handSize"), number("queues"));
@@ -149,8 +149,7 @@ fn hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::invalid(scope.path.child("handSize"), hand, detail));
 }
 
-/// The required contents of the two schemas that every cluster has: administrators never wait, and the last one matches
-/// all other requests.
+/// Checks that the mandatory FlowSchemas `exempt` and `catch-all` keep their fixed specs.
 fn mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let everything = || {
         value!({

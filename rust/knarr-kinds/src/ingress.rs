@@ -28,7 +28,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The annotation with an Ingress's class, from before there was a field for it.
+/// The legacy annotation for an Ingress's class.
 const CLASS: &str = "kubernetes.io/ingress.class";
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 const CLASSES: &str = "ingressclasses";
@@ -43,7 +43,7 @@ fn class_name(ingress: &Value) -> Option<&str> {
     ingress.path(&["spec", "ingressClassName"]).and_then(Value::as_str)
 }
 
-/// Applied to a new Ingress: annotation and field must not both be set, unless they are equal.
+/// Checks a new Ingress: annotation and field must not both be set, unless they are equal.
 fn annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if let (Some(old), Some(new)) = (annotated(scope.value), class_name(scope.value))
         && old != new

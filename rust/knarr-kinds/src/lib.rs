@@ -128,7 +128,7 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or(&[])
 }
 
-/// The first item for each text of a field.
+/// Indexes items by a string field. The first of equal ones wins.
 fn by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
     items.iter().rev().map(|item| (text(item, field), item)).collect()
 }
@@ -140,8 +140,8 @@ fn sort(map: &mut Map) {
     *map = entries.into_iter().collect();
 }
 
-/// Prints a struct like Go prints its internal type, whose fields have no names in JSON: all fields with their Go
-/// names. fields: Go's name, ours, and the text for a missing value.
+/// Formats a struct like Go's internal type, which has no JSON tags. Each of `fields` has the Go name, the JSON name,
+/// and the value to print if it is missing.
 fn go_struct(value: &Value, fields: &[(&str, &str, Value)]) -> Value {
     let mut shown = Map::with_capacity(fields.len());
     for (go, json, zero) in fields {

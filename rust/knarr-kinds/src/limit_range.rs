@@ -53,7 +53,7 @@ fn container_limits(item: &mut Value) {
     }
 }
 
-/// Applied to the list of limits.
+/// Checks the list of limits.
 fn limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let mut seen = BTreeSet::new();
@@ -157,7 +157,7 @@ fn divided(a: &Quantity, b: &Quantity) -> f64 {
 #[serde(deny_unknown_fields)]
 struct LimitRanger {}
 
-/// A new pod, or one whose resources change; a claim that is written.
+/// Whether the request creates or resizes a pod, or writes a claim.
 fn applies(request: &AdmissionRequest<'_>) -> bool {
     let dying =
         request.old.is_some_and(|old| old.path(&["metadata", "deletionTimestamp"]).is_some_and(|v| !v.is_null()));

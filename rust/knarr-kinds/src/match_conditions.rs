@@ -17,7 +17,7 @@ pub const NATIVES: Natives = Natives { rules: &[("matchConditions", Rule::Plain(
 
 const CONDITIONS_MAX: usize = 64;
 
-/// Applied to the list of a webhook. What an update has not changed is not checked again.
+/// Validates a webhook's conditions, unless an update leaves them unchanged.
 fn of_webhook(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old != Some(scope.value) {
         check(scope.value, &Environment::new(false), scope.path, errors);
@@ -52,7 +52,7 @@ pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, err
     }
 }
 
-/// Reports what is wrong with an expression.
+/// Compiles an expression and reports its errors.
 pub fn compile(source: &str, environment: &Environment, wanted: &[Type], path: String, errors: &mut Vec<FieldError>) {
     errors.extend(environment.compile(source, wanted).err().map(|error| refusal(source, &error, path)));
 }

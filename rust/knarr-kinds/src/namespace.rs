@@ -21,7 +21,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The field that errors name.
+/// Options of the finalizer rule.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Finalizers {
@@ -30,7 +30,7 @@ struct Finalizers {
     each: bool,
 }
 
-/// Applied to a namespace's own finalizers: each must have a domain, or be one of Kubernetes'.
+/// Checks a namespace's own finalizers: each must have a domain, or be one of Kubernetes'.
 fn finalizers(given: &Finalizers, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (index, name) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let name = name.as_str().unwrap_or("");
@@ -46,7 +46,7 @@ fn finalizers(given: &Finalizers, scope: &Scope<'_>, errors: &mut Vec<FieldError
     }
 }
 
-/// A label with the namespace's name, for selectors.
+/// Sets the label with the namespace's name, for selectors.
 fn label(namespace: &mut Value) {
     let name = namespace.str_at(&["metadata", "name"]).to_string();
     if name.is_empty() {
@@ -58,7 +58,7 @@ fn label(namespace: &mut Value) {
     }
 }
 
-/// The finalizer that the namespace controller removes when the namespace is empty.
+/// Adds the finalizer that the namespace controller removes when the namespace is empty.
 fn add_finalizer(namespace: &mut Value, _old: Option<&Value>) {
     let list = namespace.path(&["spec", "finalizers"]).and_then(Value::as_list).unwrap_or(&[]);
     if list.iter().any(|f| f.as_str() == Some("kubernetes")) {

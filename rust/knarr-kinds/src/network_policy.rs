@@ -19,7 +19,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// At a port: `endPort` is the last one of a range that starts at the number `port`.
+/// Checks that `endPort` is used only with a numeric `port`.
 fn end_needs_number(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let missing = match scope.get("port") {
         Value::Int(_) => return,
@@ -42,7 +42,7 @@ fn end(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A network as the bits of its address, from the highest down, and how many of them count.
+/// A network: its left-aligned address bits and its prefix length.
 #[derive(Clone, Copy, PartialEq)]
 struct Network {
     address: IpAddr,
@@ -55,7 +55,7 @@ impl Network {
         Some(Self { address: formats::parse_ip_sloppy(address)?, bits: bits.parse().ok()? })
     }
 
-    /// The network's own address, without the bits of a host in it.
+    /// The address with its host bits cleared.
     fn first(self) -> IpAddr {
         let kept = |size: u32| u128::MAX.checked_shl(size - self.bits.min(size)).unwrap_or(0);
         match self.address {
@@ -94,7 +94,7 @@ fn ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// At a policy: networks that are written in an unusual way.
+/// Warns about CIDRs in a non-standard form.
 fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {

@@ -19,7 +19,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Applied to `roleRef` on update: a binding cannot change its role. Printed like Go's internal struct.
+/// Checks `roleRef` on update: a binding cannot change its role. Printed like Go's internal struct.
 fn role_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if same(scope.value, scope.old.unwrap_or(&NULL)) {
         return;

@@ -25,7 +25,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Applied to `overhead`: its amounts are validated like the limits of a container.
+/// Checks `overhead`: its amounts are validated like the limits of a container.
 fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut resources = Map::new();
     resources.insert("limits", scope.get("podFixed").clone());
@@ -33,7 +33,7 @@ fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_limits(&Scope { value: &resources, old: None, ..*scope }, errors);
 }
 
-/// Applied to the tolerations of a class: no two may differ only in their seconds.
+/// Checks the tolerations of a class: no two may differ only in their seconds.
 fn tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |one: &Value| ["key", "operator", "value", "effect"].map(|field| text(one, field).to_owned());
@@ -55,7 +55,7 @@ fn tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a node selector: warns about deprecated labels.
+/// Checks a node selector: warns about deprecated labels.
 fn label_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
         if let Some(words) = deprecated_label(key) {
@@ -151,7 +151,7 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Removes tolerations that others include; of equal ones the first is kept.
+/// Removes tolerations that others cover. Of equal ones, the first is kept.
 fn merge(all: Vec<Value>) -> Vec<Value> {
     fn place(one: &Value) -> (&str, &str) {
         (text(one, "key"), if text(one, "operator") == "Exists" { "" } else { text(one, "value") })
@@ -163,7 +163,7 @@ fn merge(all: Vec<Value>) -> Vec<Value> {
     let mut kept = vec![false; all.len()];
     for (index, one) in all.iter().enumerate() {
         knarr_cel::interrupt::check();
-        // Only one with the same key and value, with any value, or with any key can include it.
+        // Only a toleration with the same key and value, or with a wildcard, can cover this one.
         let places = [place(one), (text(one, "key"), ""), ("", "")];
         let mut others = places.iter().filter_map(|place| by_place.get(place)).flatten();
         kept[index] =

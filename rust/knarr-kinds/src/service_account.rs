@@ -220,7 +220,8 @@ fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// The same for the environment of the containers in `field`, which messages call `word`.
+/// Checks that the containers in `field` use only the account's Secrets in their environment. Messages call them
+/// `word`.
 fn limit_variables(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
     let allowed = by_field(list(account, &["secrets"]), "name");

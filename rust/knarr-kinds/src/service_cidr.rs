@@ -1,4 +1,4 @@
-//! ServiceCIDR and IPAddress: which ranges there may be, how they change, who holds an address.
+//! ServiceCIDR and IPAddress: validation, and the reservation of ranges and addresses.
 //!
 //! ```text
 //! servicecidrs/10.97.0.0/24/more   held by more       Services get addresses of it, until it is to be deleted
@@ -78,8 +78,8 @@ fn ranges_of(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// An IPAddress owns its address, unless it belongs to a Service, which owns it itself. A controller writes those of
-/// Services, possibly after the Service has released the address, so they never take it.
+/// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. A controller
+/// may write a Service's IPAddress after the Service has released the address.
 #[derive(Deserialize)]
 struct Addresses {}
 
@@ -110,7 +110,7 @@ fn address_key(object: &Value) -> Option<String> {
 
 const IMMUTABLE: &str = "field is immutable";
 
-/// Applied to `spec.cidrs`: one range, or one of each family.
+/// Checks `spec.cidrs`: one range, or one of each family.
 fn ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     match list.len() {
@@ -140,7 +140,7 @@ fn ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `spec.cidrs` on update: a second range may be added, and nothing else may change.
+/// Checks `spec.cidrs` on update: a second range may be added, and nothing else may change.
 fn changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value.as_list().unwrap_or(&[]), scope.old.and_then(Value::as_list).unwrap_or(&[]));
     if new.len() != old.len() && (new.len(), old.len()) != (2, 1) {
@@ -154,7 +154,7 @@ fn changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to an address's parent on update: it is immutable.
+/// Checks an address's parent on update: it is immutable.
 fn same_parent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old.is_some_and(|old| !same(scope.value, old)) {
         let fields = [("Group", "group"), ("Resource", "resource"), ("Namespace", "namespace"), ("Name", "name")];

@@ -13,8 +13,8 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Applied to `updateStrategy`: one of two types, of which only RollingUpdate has a partition. Printed like Go's
-/// internal structs.
+/// Checks `updateStrategy`: one of two types, of which only RollingUpdate has a partition. Printed like Go's internal
+/// structs.
 fn strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let rolling = match scope.get("rollingUpdate") {
         Value::Null => Value::Null,
@@ -36,8 +36,8 @@ fn strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the spec: its template as its pods get it, with a volume for each claim template, which replaces a volume
-/// with the same name.
+/// Adds a volume for each claim template to the pod template, as the controller will. It replaces a volume with the
+/// same name.
 fn claimed_volumes(spec: &mut Value, _old: Option<&Value>) {
     let names: Vec<String> =
         list(spec, "volumeClaimTemplates").iter().map(|claim| claim.str_at(&["metadata", "name"]).to_owned()).collect();

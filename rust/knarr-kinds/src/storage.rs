@@ -93,7 +93,7 @@ fn parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError
     }
 }
 
-/// Applied to the list of a driver's modes; errors name the list.
+/// Checks the list of a driver's modes; errors name the list.
 fn lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
     for mode in scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).filter(|m| !MODES.contains(m)) {
@@ -108,8 +108,8 @@ fn no_drivers(node: &mut Value, _: Option<&Value>) {
     }
 }
 
-/// Applied to the drivers of a node: they are well formed and unique, and for an existing one only the number of
-/// volumes may change.
+/// Checks the drivers of a node: they are well formed and unique, and for an existing one only the number of volumes
+/// may change.
 fn node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let drivers = scope.value.as_list().unwrap_or(&[]);
     let mut seen = BTreeSet::new();
@@ -167,21 +167,21 @@ fn shown_driver(driver: &Value) -> Value {
     shown
 }
 
-/// Applied to a driver's metadata about an attached volume.
+/// Checks a driver's metadata about an attached volume.
 fn attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if size(scope.value) > MAP_MAX {
         errors.push(FieldError::too_long(scope.path.text(), MAP_MAX));
     }
 }
 
-/// Applied to the error of an attachment. The limit that Kubernetes names is the metadata's.
+/// Checks the length of an attachment's error. As in Kubernetes, the message quotes the metadata's limit.
 fn attachment_error(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.text("message").len() > ERROR_MAX {
         errors.push(FieldError::too_long(scope.path.child("message"), MAP_MAX));
     }
 }
 
-/// Applied to the spec of an attachment on update: it is immutable. Shown as Go's internal struct.
+/// Checks the spec of an attachment on update: it is immutable. Shown as Go's internal struct.
 fn same_attachment(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old.is_some_and(|old| !same(scope.value, old)) {
         let source = [
@@ -195,7 +195,7 @@ fn same_attachment(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a node selector: warns about deprecated labels.
+/// Checks a node selector: warns about deprecated labels.
 fn topology_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let mut say = |path: String, words: String| lines.push(FieldError::invalid(path, Value::Null, words));
     let expressions = scope.path.field("matchExpressions");

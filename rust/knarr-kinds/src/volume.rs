@@ -51,7 +51,7 @@ pub const NATIVES: Natives = Natives {
 const GROUP: &str = "storage.k8s.io";
 const CLASSES: &str = "storageclasses";
 const CLAIMS: &str = "persistentvolumeclaims";
-/// The annotation with the class, from before there was a field for it.
+/// The legacy annotation for the storage class.
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const DEFAULT_ANNOTATIONS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
@@ -75,7 +75,7 @@ fn storage(object: &Value, path: &[&str]) -> Quantity {
     amount.and_then(|text| Quantity::parse(text).ok()).unwrap_or_else(|| Quantity::new(0))
 }
 
-/// Applied to a provisioner's name, which may contain capital letters.
+/// Checks a provisioner's name, which may contain capital letters.
 fn provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default().to_lowercase();
     if !name.is_empty() {
@@ -84,7 +84,7 @@ fn provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// At a StorageClass.
+/// Validates the parameters of a StorageClass.
 fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.child("parameters");
     let Some(parameters) = scope.get("parameters").as_map() else { return };
@@ -101,7 +101,7 @@ fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a StorageClass's list of terms: labels with values, without duplicates.
+/// Checks a StorageClass's list of terms: labels with values, without duplicates.
 fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // Kubernetes reports an empty term as a duplicate.
     let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::from([Vec::new()]);
@@ -135,7 +135,7 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a volume's capacity: only storage, and more than zero.
+/// Checks a volume's capacity: only storage, and more than zero.
 fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let capacity = scope.value.as_map().cloned().unwrap_or_default();
     if capacity.get("storage").is_none() || capacity.len() > 1 {
@@ -151,7 +151,7 @@ fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the spec of a volume that is recycled: that deletes all files below its path.
+/// Rejects the policy Recycle for the host's root directory, because recycling deletes all files below the path.
 fn recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.value.str_at(&["hostPath", "path"]);
     if path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | ".")) {
@@ -166,7 +166,7 @@ fn topology_key_warning(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the node affinity of an updated volume: once it is set, only a beta label may become its successor.
+/// Checks that a volume's node affinity is unchanged once set, except that beta labels may become their GA successors.
 fn affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const SUCCESSORS: [(&str, &str); 5] = [
         ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
@@ -192,7 +192,7 @@ fn affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to an updated claim: its volume can be set once, and after that the claim can only grow.
+/// Checks an updated claim: its volume can be set once, and after that the claim can only grow.
 fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(old) = scope.old else { return };
     let before = old.get("spec").unwrap_or(&NULL);
@@ -211,7 +211,7 @@ fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if had_none && annotation(old, CLASS_ANNOTATION).is_none_or(|class| class == given) {
         may_change(&["storageClassName"]);
     }
-    // The annotation may go when the field takes its place.
+    // The annotation may be removed when the field replaces it.
     let [class, stored] = [scope.value, old].map(|claim| annotation(claim, CLASS_ANNOTATION));
     let has_field = scope.value.path(&["spec", "storageClassName"]).is_some();
     let is_replaced = had_none && has_field && stored == Some(given) && class.is_none();
@@ -243,8 +243,8 @@ fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Synchronizes the two fields with a claim's data source: whoever sets one gets both. The older field supports only
-/// claims and snapshots in the same namespace; anything else in it is dropped, as it always was.
+/// Keeps `dataSource` and `dataSourceRef` in sync. `dataSource` supports only claims and snapshots in the same
+/// namespace; other values are dropped, as in Kubernetes.
 fn claim_sources(claim: &mut Value, old: Option<&Value>) {
     let Some(spec) = claim.get_mut("spec") else { return };
     let filled = |spec: &Value, field: &str| spec.get(field).is_some_and(|source| !source.is_null());

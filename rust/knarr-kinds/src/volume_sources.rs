@@ -30,7 +30,7 @@ static ISCSI_NAME: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(forms).expect("a valid pattern")
 });
 
-/// Where the source is. Kubernetes' errors differ between the two.
+/// Options of the iSCSI rules. Kubernetes' errors differ between pods and PersistentVolumes.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Of {
@@ -47,7 +47,7 @@ fn iscsi_name(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a pod's volume, or to the spec of a PersistentVolume.
+/// Checks a pod's volume, or to the spec of a PersistentVolume.
 fn iscsi_length(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let portal = scope.value.str_at(&["iscsi", "targetPortal"]);
     let name = match scope.frame.parent {
@@ -64,7 +64,7 @@ fn iscsi_length(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a Quobyte source that has a registry.
+/// Checks a Quobyte source that has a registry.
 fn quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let has_port = |address: &str| {
         address.rsplit_once(':').is_some_and(|(host, _)| match host.strip_prefix('[') {
@@ -82,7 +82,7 @@ fn quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the key of a FlexVolume's option.
+/// Checks the key of a FlexVolume's option.
 fn flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let key = scope.value.as_str().unwrap_or("");
     let domain = format!(".{}", key.split('/').next().unwrap_or("").to_lowercase());
@@ -91,7 +91,7 @@ fn flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a pod's CSI source. Kubernetes' errors omit the reference from the path.
+/// Checks a pod's CSI source. Kubernetes' errors omit the reference from the path.
 fn csi_secret_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.str_at(&["nodePublishSecretRef", "name"]);
     let messages = formats::dns1123_subdomain(name).into_iter().filter(|_| !name.is_empty());

@@ -1,4 +1,4 @@
-//! Configurations of webhooks: names, rules, and where a webhook is.
+//! Validates webhook configurations: names, rules and client configuration.
 
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ fn resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::required(path.text(), ""));
     }
     let (mut whole, mut everywhere) = (BTreeSet::new(), BTreeSet::new());
-    // Like Kubernetes, which only looks at the last resource without a subresource.
+    // As in Kubernetes, only the last resource without a subresource counts.
     let mut plain = false;
     for (index, one) in given.iter().enumerate() {
         let place = || path.index(index).text();
@@ -133,7 +133,7 @@ fn review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_versions(scope.value, path, true, errors);
 }
 
-/// Versions of a review. known: one of them must be known here.
+/// Validates review versions. With `known`, this server must support one of them.
 pub(crate) fn check_versions(versions: &Value, path: &Path<'_>, known: bool, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, version) in versions.as_list().unwrap_or_default().iter().enumerate() {
@@ -199,7 +199,7 @@ fn check_url(given: &str, path: &str, errors: &mut Vec<FieldError>) {
 }
 
 fn check_service(service: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    // Kubernetes reports a missing name as one of the namespace, and the other way round.
+    // Kubernetes swaps the field paths of a missing name and a missing namespace.
     for (missing, reported) in [("namespace", "name"), ("name", "namespace")] {
         if text(service, missing).is_empty() {
             errors.push(FieldError::required(path.child(reported), ""));

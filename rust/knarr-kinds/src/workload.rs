@@ -58,7 +58,7 @@ pub fn bounds(scope: &Scope<'_>, fields: &[&str], errors: &mut Vec<FieldError>) 
     }
 }
 
-/// The number itself, or that before the percent sign.
+/// The integer value, or the number before the percent sign.
 pub fn number(value: &Value) -> i64 {
     match value {
         Value::Str(text) => text.trim_end_matches('%').parse().unwrap_or(0),
@@ -90,8 +90,8 @@ struct TemplateLabels {
     map: bool,
 }
 
-/// Applied to a spec with `selector` and `template`: the selector must match the template's labels. Other rules refuse
-/// an empty selector and a missing template.
+/// Checks a spec with `selector` and `template`: the selector must match the template's labels. Other rules refuse an
+/// empty selector and a missing template.
 fn template_labels(given: &TemplateLabels, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let selector = scope.get("selector");
     if given.map {
@@ -118,7 +118,7 @@ fn selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors: &mut Ve
     }
 }
 
-/// Applied to a PodTemplateSpec: its labels and annotations; errors omit `metadata`.
+/// Checks a PodTemplateSpec: its labels and annotations; errors omit `metadata`.
 fn template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = Scope { value: scope.get("metadata"), ..*scope };
     Meta::Template.run(&metadata, errors);
@@ -143,7 +143,7 @@ fn deployment() -> String {
     "deployment".into()
 }
 
-/// Applied to a workload's selector, if it is set: valid and not empty.
+/// Checks a workload's selector, if it is set: valid and not empty.
 fn selector(given: &WorkloadSelector, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.is_null() {
         return;
@@ -161,11 +161,11 @@ fn selector(given: &WorkloadSelector, scope: &Scope<'_>, errors: &mut Vec<FieldE
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct StrategyTypes {
-    /// The existing ones, in Kubernetes' order.
+    /// The valid types, in Kubernetes' order.
     types: Vec<String>,
 }
 
-/// Applied to a strategy with an unknown type; Kubernetes prints the whole strategy, like Go's internal struct.
+/// Checks a strategy with an unknown type; Kubernetes prints the whole strategy, like Go's internal struct.
 fn strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut shown = knarr_value::Map::new();
     shown.insert("Type", scope.text("type"));
@@ -190,7 +190,7 @@ fn deployment_ready(row: &Row<'_>) -> Value {
         .into()
 }
 
-/// For the containers at the column's path, or for a template at the usual place.
+/// Lists a field of the containers at the column's path, by default those of `spec.template`.
 fn containers(row: &Row<'_>, field: &str) -> Value {
     let usual = || row.object.path(&["spec", "template", "spec", "containers"]);
     let containers = if row.path.is_empty() { usual() } else { at_path(row) };
@@ -198,7 +198,7 @@ fn containers(row: &Row<'_>, field: &str) -> Value {
     containers.iter().map(|c| c.str_at(&[field])).collect::<Vec<_>>().join(",").into()
 }
 
-/// For the selector at the column's path, or at the usual place.
+/// Formats the selector at the column's path, by default `spec.selector`.
 fn workload_selector(row: &Row<'_>) -> Value {
     let usual = || row.object.path(&["spec", "selector"]);
     let selector = if row.path.is_empty() { usual() } else { at_path(row) };

@@ -26,7 +26,7 @@ fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-/// The annotation of a pod that a node runs from a file of its own, and only shows at the API.
+/// The annotation of a mirror pod, which represents a static pod in the API.
 pub const MIRROR: &str = "kubernetes.io/config.mirror";
 
 /// Whether an init container keeps running next to the others.

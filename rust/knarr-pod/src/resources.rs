@@ -9,7 +9,7 @@ use crate::{is_sidecar, list};
 
 /// The cpu request that kube-scheduler assumes for scoring if a container has none (`DefaultMilliCPURequest`).
 pub const DEFAULT_MILLI_CPU: i64 = 100;
-/// The same for memory, in bytes (`DefaultMemoryRequest`).
+/// The memory request that it assumes, in bytes (`DefaultMemoryRequest`).
 pub const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
 /// Amounts that can be added over the containers of a pod.
@@ -39,7 +39,7 @@ pub fn together<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
             sum.add(&asked);
             sidecars.add(&asked);
         } else {
-            // The sum already covers what only the sidecars ask for.
+            // Resources that only sidecars request are already in the sum.
             asked.add_common(&sidecars);
             floor.raise_to(&asked);
         }
@@ -142,7 +142,7 @@ impl Resources {
     pub fn from_list(list: Option<&Value>) -> Self {
         let mut found = Resources::default();
         let mut entries: Vec<_> = list.and_then(Value::as_map).into_iter().flat_map(|map| map.iter()).collect();
-        entries.sort_unstable_by_key(|(name, _)| *name); // so that each is appended
+        entries.sort_unstable_by_key(|(name, _)| *name); // In sorted order, each insertion is an append.
         for (name, value) in entries {
             found.set(name, value);
         }

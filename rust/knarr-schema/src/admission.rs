@@ -148,18 +148,17 @@ pub fn all<'r>(reads: Reads<'r>, resource: &str) -> impl Iterator<Item = &'r Val
 /// The passes in which plugins run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pass {
-    /// Before the object is prepared and validated: they may change it.
+    /// Runs before the object is prepared and validated. Plugins may change the object.
     Mutate,
-    /// After the rules have found no error: they may only refuse it.
+    /// Runs after validation has succeeded. Plugins may only reject the object.
     Validate,
-    /// Together with the last pass: they may return warnings. The objects that they read for this may change before the
-    /// write.
+    /// Runs together with `Validate` and collects warnings. Objects read for it may change before the write.
     Warn,
-    /// Finally, they say how much the object adds to which counters.
+    /// Runs last. Plugins report how much the object adds to each counter.
     Count,
 }
 
-/// What an object adds to a shared, limited counter, such as the number of pods in a namespace.
+/// An object's contribution to a limited counter, such as the number of pods in a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Count {
     /// The name of the counter, below `alloc/`. The object to which it belongs releases it when it is deleted
@@ -182,7 +181,7 @@ pub struct Exceeded {
 
 /// An admission plugin with its settings.
 pub trait Plugin: Send + Sync {
-    /// What it reads in a pass; this depends only on the request and the object.
+    /// Lists the objects that a pass needs. The list depends only on the request and the object.
     fn reads(&self, _pass: Pass, _request: &AdmissionRequest<'_>, _object: &Value, _reads: &mut Vec<Read>) {}
 
     /// Changes a decoded object that has its defaults, or refuses it.
@@ -210,9 +209,9 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// What an object adds to counters, based on what was read in [`Pass::Count`]; nothing if nothing was found. It is
-    /// called for the new object and the old one, and the write's transaction adds the difference, so that writers do
-    /// not conflict. To start a counter, it is called for all objects of the kind in the namespace.
+    /// Returns the object's contributions to counters, based on the reads of [`Pass::Count`]. It is called for the new
+    /// and the old object, and the transaction adds the difference, so that writers do not conflict. To initialize a
+    /// counter, it is called for all objects of the kind in the namespace.
     fn counts(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Vec<Count> {
         Vec::new()
     }

@@ -11,11 +11,11 @@ use knarr_value::{TypeTable, Value};
 
 use crate::error::FieldError;
 
-/// Cluster-wide values for objects (addresses, ports, ranges). Each is a key that at most one object holds.
+/// Read access to cluster-wide allocations (addresses, ports, ranges). Each is a key held by at most one object.
 pub trait Cluster {
     /// The holder of a key; None if there is none, as far as this server knows. The transaction checks it.
     fn holder(&self, key: &str) -> Option<String>;
-    /// The rest of every reserved key with a prefix.
+    /// Lists the reserved keys with a prefix, without that prefix.
     fn held(&self, prefix: &str) -> Vec<String>;
     /// A cluster-scoped object of the core group, as far as this server knows.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
@@ -26,7 +26,7 @@ pub trait Cluster {
 /// agree. If somebody else takes a key first, the write is decided again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims {
-    /// The name of their holder.
+    /// The name of the object that holds the keys.
     pub holder: String,
     pub take: BTreeSet<String>,
     pub release: BTreeSet<String>,
@@ -55,13 +55,13 @@ pub struct Deletion<'a> {
     pub now: WallTime,
 }
 
-/// What happens to an object that should be deleted.
+/// The action to take on a delete request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Going {
     /// Nothing: it is already being deleted.
     Leave,
     Remove,
-    /// It is marked, and removed once nothing holds it any more.
+    /// Store this terminating object, and remove it once its finalizers are gone.
     Mark(Value),
 }
 
@@ -84,7 +84,7 @@ pub trait Behavior: Send + Sync {
         Claims::default()
     }
 
-    /// Whether objects show counters ([`crate::admission::Count`]).
+    /// Whether objects report counters in their status ([`crate::admission::Count`]).
     fn tells_counters(&self) -> bool {
         false
     }
@@ -107,7 +107,7 @@ pub trait Behavior: Send + Sync {
         false
     }
 
-    /// For kinds with special deletion: what happens to an object.
+    /// Decides how to delete an object. None selects the standard behavior.
     fn delete(&self, _object: &Value, _deletion: &Deletion<'_>) -> Option<Going> {
         None
     }

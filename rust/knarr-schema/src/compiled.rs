@@ -95,7 +95,7 @@ pub struct CompiledKind {
     pub hooks: HookSteps,
     pub create_on_update: bool,
     pub unconditional_update: bool,
-    /// The path of the field that updates change again and again; empty if there is none.
+    /// The path of the heartbeat field, such as a Lease's `spec.renewTime`; empty if there is none.
     pub renewed: Vec<Str>,
     pub lifetime_seconds: u64,
     pub returns_deleted: bool,
@@ -124,7 +124,7 @@ struct Selectable {
     /// Where its value is looked up.
     paths: Vec<Vec<Str>>,
     default: Str,
-    /// Only other versions can be selected by it.
+    /// The field is selectable only in other versions of the kind.
     hidden: bool,
 }
 
@@ -135,8 +135,7 @@ impl std::fmt::Debug for CompiledKind {
 }
 
 impl CompiledKind {
-    /// Compile the document of one kind. library: contains its native functions. Errors: what is wrong with the
-    /// declaration, and where.
+    /// Compiles the document of one kind, taking native functions from `library`. Fails if the declaration is invalid.
     pub fn compile(doc: &[u8], types: &Arc<TypeTable>, library: &Library) -> Result<Self, CompileError> {
         let doc: KindDoc = serde_json::from_slice(doc).map_err(|e| CompileError::new("document", e.to_string()))?;
         Self::from_doc(doc, types, library)
@@ -235,8 +234,8 @@ impl CompiledKind {
         self.subresources.iter().find(|sub| sub.name == name)
     }
 
-    /// Lets the versions of each custom kind know each other, and removes those that are not served. Errors: a kind has no
-    /// stored version.
+    /// Links the versions of each custom kind and drops those that are not served. Fails if a kind has no storage
+    /// version.
     pub fn link(kinds: Vec<Self>) -> Result<Vec<Self>, CompileError> {
         let mut left = Vec::with_capacity(kinds.len());
         let mut rest = kinds;
@@ -256,12 +255,12 @@ impl CompiledKind {
         Ok(left)
     }
 
-    /// Whether records contain objects of this version, so that they only have to be copied.
+    /// Whether this is the storage version, whose records can be served without conversion.
     pub fn is_stored(&self) -> bool {
         self.storage.is_none() && self.custom.as_ref().is_none_or(Custom::is_stored)
     }
 
-    /// Whether a record is an object of this version as it stands. form: what the record says about how it was written.
+    /// Whether a record with the schema tag `form` can be served in this version unchanged.
     pub fn stands_in(&self, form: &str) -> bool {
         match &self.custom {
             Some(custom) => custom.stands_in(form),
@@ -269,7 +268,7 @@ impl CompiledKind {
         }
     }
 
-    /// What new records say about how they are written.
+    /// The schema tag of new records.
     pub fn form(&self) -> &Str {
         self.custom.as_ref().map_or(&self.version, Custom::form)
     }
@@ -307,14 +306,14 @@ impl CompiledKind {
         self.sort(value);
     }
 
-    /// The same before an update: `new` keeps the fields of `old` that the request may not change, and the generation
+    /// Prepares an update: `new` keeps the fields of `old` that the request may not change, and the generation
     /// increases if a relevant field changed.
     pub fn prepare_update(&self, new: &mut Value, old: &Value, subresource: Subresource) {
         self.prepare.update(&self.types, self.type_id, new, old, &subresource);
         self.sort(new);
     }
 
-    /// Custom objects have their fields in the order of their names.
+    /// Sorts the fields of a custom object by name.
     fn sort(&self, value: &mut Value) {
         if self.custom.is_some() {
             custom::prune::sort(value);
@@ -334,7 +333,7 @@ impl CompiledKind {
         self.admission.mutate(request, value, reads)
     }
 
-    /// Ask the plugins about an object that has passed the rules. Errors: as for [`Self::admit`].
+    /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit`].
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
     pub fn admit_valid(&self, request: &AdmissionRequest<'_>, value: &Value, reads: Reads<'_>) -> Result<(), Denied> {
         self.admission.validate(request, value, reads)
@@ -345,7 +344,7 @@ impl CompiledKind {
         self.admission.plugins()
     }
 
-    /// Errors in Kubernetes' order. None: the object is valid.
+    /// Returns the validation errors of a new object, in Kubernetes' order.
     pub fn validate_create(&self, value: &Value) -> Vec<FieldError> {
         let mut errors = self.rules.create(value);
         if let Some(custom) = &self.custom {

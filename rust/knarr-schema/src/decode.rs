@@ -37,7 +37,7 @@ pub struct DecodeError {
 }
 
 impl DecodeError {
-    /// An error that is the same everywhere.
+    /// An error with the same text for the decoder and the converter.
     pub(crate) fn plain(text: String) -> Self {
         Self { decoder: text.clone(), converter: text }
     }
@@ -78,7 +78,7 @@ pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result
     }
 }
 
-/// Errors: a decoded object nests deeper than [`OBJECT_DEPTH_MAX`].
+/// Fails if a decoded object nests deeper than [`OBJECT_DEPTH_MAX`].
 pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
     let levels = |name: &str| OBJECT_DEPTH_MAX - 1 + if name == "metadata" { MANAGED_FIELDS_DEPTH } else { 0 };
     if object.as_map().into_iter().flatten().all(|(name, value)| value.nests_within(levels(name))) {
@@ -99,7 +99,7 @@ struct Place<'a> {
 enum Step<'a> {
     Root,
     Name(&'a str),
-    /// A key of a map. Go's type errors omit it, and also positions.
+    /// A map key. Go's type errors omit keys and list indexes.
     Key(&'a str),
     Index(usize),
 }
@@ -177,7 +177,7 @@ impl Decoder<'_> {
         out
     }
 
-    /// None: a zero value that Go would not write.
+    /// Decodes a field. Returns None for a zero value that Go would omit.
     fn field(&mut self, field: &Field, value: Value, place: &Place<'_>) -> Option<Value> {
         if value.is_null() {
             return None;
@@ -253,7 +253,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// A special scalar has the same decoder everywhere.
+    /// Records the error of a special scalar, whose text is the same for the decoder and the converter.
     fn fail(&mut self, error: String) {
         self.error.get_or_insert_with(|| DecodeError { decoder: error.clone(), converter: error });
     }
@@ -279,7 +279,7 @@ impl Decoder<'_> {
         });
     }
 
-    /// The Go type of a shape; strings with their own type are named after the field (see [`scalar::named`]).
+    /// The Go type of a shape. Named string types are looked up by field ([`scalar::go_string_type`]).
     fn go_type(&self, shape: &Shape, place: &Place<'_>) -> String {
         match shape {
             Shape::Str => match place.step {
@@ -339,12 +339,12 @@ fn json_type(value: &Value) -> &'static str {
     }
 }
 
-/// `PodSpec` of `io.k8s.api.core.v1.PodSpec`.
+/// The last part of a type name: `PodSpec` for `io.k8s.api.core.v1.PodSpec`.
 fn short_name(of: &Type) -> &str {
     of.name.rsplit('.').next().unwrap_or("")
 }
 
-/// `v1.PodSpec`: Go's packages have the names of the versions.
+/// The Go name of a type, such as `v1.PodSpec`.
 fn go_name(of: &Type, kind: &str) -> String {
     match of.name.rsplit('.').nth(1) {
         Some(version) => format!("{version}.{kind}"),

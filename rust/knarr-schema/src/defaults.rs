@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 /// The defaults of a kind.
 #[derive(Debug)]
 pub struct Defaults {
-    /// By type id; absent if nothing below it has defaults.
+    /// The defaults by type id. Types without any defaults, even nested ones, are absent.
     types: BTreeMap<u32, TypeDefaults>,
 }
 
@@ -37,7 +37,7 @@ enum Nesting {
 /// One default.
 #[derive(Debug)]
 enum DefaultNode {
-    /// A constant, if there is no value.
+    /// Sets an absent field to a constant.
     Set {
         path: Vec<Str>,
         value: Value,
@@ -45,7 +45,7 @@ enum DefaultNode {
         zero: bool,
         make: bool,
     },
-    /// The value of another field, if there is no value.
+    /// Sets an absent field to the value of another field.
     Copy {
         path: Vec<Str>,
         from: Vec<Str>,
@@ -76,7 +76,7 @@ struct Doc {
     from: String,
     #[serde(default)]
     when: Option<Json>,
-    /// A zero value counts as absent, if Go writes it.
+    /// Treat a zero value as absent, for fields that Go always writes.
     #[serde(default)]
     zero: bool,
     /// Create missing parent structs.
@@ -170,7 +170,7 @@ pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: boo
     at.as_map_mut().map(|map| (map, last))
 }
 
-/// Whether a condition holds for a value without surrounding groups.
+/// Evaluates a condition outside any rule group.
 pub(crate) fn test(condition: &Condition, value: &Value, old: Option<&Value>) -> bool {
     let frame = Frame::new(value, old, None);
     condition.holds(&Scope { value, old, path: &crate::path::Path::ROOT, frame: &frame, groups: &NoGroups })
@@ -247,7 +247,7 @@ impl Graph<'_> {
         children.into_iter().for_each(|(.., child)| self.visit(child));
     }
 
-    /// The types with defaults, and those that lead to one.
+    /// Returns the types that have defaults or contain such a type.
     fn useful(&self) -> std::collections::BTreeSet<u32> {
         let mut useful: std::collections::BTreeSet<u32> =
             self.edges.keys().copied().filter(|id| self.nodes.get(id).is_some_and(|n| !n.is_empty())).collect();

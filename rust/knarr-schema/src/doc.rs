@@ -19,7 +19,7 @@ pub struct KindDoc {
     pub group: String,
     pub version: String,
     pub kind: String,
-    /// The kind of lists; by default, its own with `List`.
+    /// The kind of lists; by default the kind's name followed by `List`.
     #[serde(default)]
     pub list_kind: String,
     pub plural: String,
@@ -74,8 +74,8 @@ pub struct KindDoc {
     /// Whether an update without a resourceVersion is accepted.
     #[serde(default)]
     pub unconditional_update: bool,
-    /// The path of a micro time that clients change again and again without changing anything else. If only this field
-    /// differs, an update is written without processing the object again. Therefore only its format may be checked.
+    /// The path of a heartbeat timestamp, such as a Lease's `spec.renewTime`. An update that changes only this field
+    /// skips validation, so rules may check only its format.
     #[serde(default)]
     pub renewed: String,
     /// An object is deleted this many seconds after its last change; 0: never.
@@ -95,7 +95,7 @@ pub struct KindDoc {
     /// The warning for a client whose delete does not say what happens to dependents.
     #[serde(default)]
     pub delete_warning: String,
-    /// Create-only kinds that a cold route handles; nothing is stored.
+    /// The kind is create-only and handled by a Python route. Nothing is stored.
     #[serde(default)]
     pub virtual_kind: bool,
     /// Set if the kind has a schema instead of a type.
@@ -139,7 +139,7 @@ pub struct DefinedBy {
     pub name: String,
 }
 
-/// A view of another kind's storage: the field name in this form on the left, the one in the stored form on the right.
+/// Declares that a kind is stored in the form of another kind.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StorageDoc {
@@ -147,7 +147,7 @@ pub struct StorageDoc {
     pub version: String,
     pub plural: String,
     pub kind: String,
-    /// Top-level fields with a different name in the stored form. The others have the same name.
+    /// Pairs of served and stored name, for the top-level fields whose names differ.
     #[serde(default)]
     pub fields: Vec<(String, String)>,
     /// The native function for conversions other than renaming.
@@ -174,7 +174,7 @@ pub struct SubresourceDoc {
     /// for `status`, only the status.
     #[serde(default)]
     pub changes: Vec<String>,
-    /// Steps before the rules of an update through it.
+    /// The steps that run before an update through this subresource is validated.
     #[serde(default)]
     pub prepare: Vec<Json>,
     /// Answered by a Python route, not by the core.
@@ -197,16 +197,16 @@ pub struct ScaleDoc {
     pub labels: bool,
 }
 
-/// What happens to an object's dependents if its delete does not say (rest.GarbageCollectionPolicy).
+/// The default policy for the dependents of a deleted object (rest.GarbageCollectionPolicy).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Dependents {
-    /// They are deleted with their owner.
+    /// Dependents are deleted with their owner.
     #[default]
     Delete,
-    /// They stay, without the owner: for kinds that are older than garbage collection.
+    /// Dependents are orphaned, the default of legacy kinds.
     Orphan,
-    /// There are none, whatever the delete says.
+    /// The kind has no dependents, so the request's policy is ignored.
     None,
 }
 
@@ -240,7 +240,7 @@ pub struct SelectableDoc {
     /// The value if no path is set.
     #[serde(default)]
     pub default: String,
-    /// Other versions of the kind can be selected by it, but not this one.
+    /// The field is selectable only in other versions of the kind.
     #[serde(default)]
     pub hidden: bool,
 }
@@ -283,7 +283,7 @@ pub struct AdmissionDoc {
     pub settings: Json,
 }
 
-/// The Rust code for the special behavior of a kind's objects, and the cluster's settings.
+/// Names a kind's native behavior and holds its settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BehaviorDoc {
@@ -302,7 +302,7 @@ pub struct CreatesDoc {
     pub subresource: String,
 }
 
-/// Read a node in its own form. Its `rule` tag is removed first, so that an unknown field is an error.
+/// Deserializes a node's arguments. Its `rule` tag is removed first, so that an unknown field is an error.
 pub(crate) fn read<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, CompileError> {
     let mut doc = doc.clone();
     if let Some(map) = doc.as_object_mut() {
@@ -313,7 +313,7 @@ pub(crate) fn read<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, Compi
     serde_json::from_value(doc).map_err(|e| CompileError::new(at, e.to_string()))
 }
 
-/// A constant of a declaration as a value.
+/// Converts a constant in a declaration to a value.
 pub(crate) fn constant(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,

@@ -144,7 +144,7 @@ impl FieldError {
             match value {
                 Value::Str(s) => quote_into(s, &mut text),
                 other => {
-                    // Go's json package writes text that is safe within HTML.
+                    // Go's json package escapes HTML characters.
                     for c in other.to_string().chars() {
                         match c {
                             '<' | '>' | '&' => text.push_str(&format!("\\u{:04x}", c as u32)),

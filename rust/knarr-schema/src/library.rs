@@ -1,4 +1,4 @@
-//! Rust functions that declarations refer to by name, for everything that the vocabulary cannot express.
+//! Rust functions that declarations refer to by name, for logic that declarative rules cannot express.
 //!
 //! Each kind or family of kinds has one file or folder in knarr-kinds. Its functions are a [`Natives`], and all of them
 //! together a [`Library`]. Names are resolved when a kind is compiled, not while it is served.
@@ -19,7 +19,7 @@ use crate::table::Cell;
 /// Finds the errors of a value in an object.
 pub type Check = dyn Fn(&Scope<'_>, &mut Vec<FieldError>) + Send + Sync;
 
-/// A function built from arguments; fails if these are invalid.
+/// The result of building a function from its arguments.
 pub type Made<T> = Result<Box<T>, serde_json::Error>;
 
 /// A native rule.
@@ -27,7 +27,7 @@ pub type Made<T> = Result<Box<T>, serde_json::Error>;
 pub enum Rule {
     /// A rule without arguments.
     Plain(fn(&Scope<'_>, &mut Vec<FieldError>)),
-    /// Built separately for each place in a declaration, from the arguments there; see [`with`].
+    /// A rule that is built from the arguments of each use; see [`with`].
     With(fn(Json) -> Made<Check>),
 }
 
@@ -100,8 +100,8 @@ impl fmt::Debug for Library {
 }
 
 impl Library {
-    /// The functions of these files, and the cells for all kinds. Panics if two functions of one sort have the same
-    /// name, which is a bug of their author.
+    /// Collects the functions of these files and the common cells. Panics if two functions of one type have the same
+    /// name.
     pub fn of(files: &[&Natives]) -> Self {
         fn add<T: Copy>(to: &mut BTreeMap<&'static str, T>, from: &[(&'static str, T)]) {
             for (name, function) in from {

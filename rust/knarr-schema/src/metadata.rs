@@ -19,7 +19,7 @@ pub fn metadata(value: &mut Value) -> &mut Map {
     value.make_map().entry("metadata").make_map()
 }
 
-/// Sets a field of metadata, wherever it is.
+/// Sets a metadata field without regard to field order.
 pub fn set(value: &mut Value, field: &str, to: impl Into<Value>) {
     metadata(value).insert(field, to);
 }

@@ -1,7 +1,7 @@
 //! A field path, as a linked list on the stack. Descending costs nothing; the text is created only when an error is
 //! reported.
 
-/// Bytes of a path's text, beyond which names are cut off. Every error below a long key would repeat it.
+/// Names are truncated once a path is this long, because every error below a long key would repeat it.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 fn push_name(out: &mut String, name: &str) {

@@ -23,7 +23,7 @@ pub struct Prepare {
     status_update: Vec<Step>,
     /// The fields that each subresource may change.
     changes: Vec<(Str, Vec<Vec<Str>>)>,
-    /// The steps of subresources that have some of their own.
+    /// The extra steps of each subresource.
     others: Vec<(Str, Vec<Step>)>,
 }
 
@@ -165,7 +165,7 @@ impl Prepare {
     }
 }
 
-/// Everything except the type and the metadata, by name.
+/// The top-level fields other than apiVersion, kind and metadata.
 fn content(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
     let mut fields: Vec<_> = object.as_map().into_iter().flatten().collect();
     fields.retain(|(name, _)| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));

@@ -4,7 +4,7 @@
 const UNITS: [(&str, f64); 8] =
     [("ns", 1.0), ("us", 1e3), ("µs", 1e3), ("μs", 1e3), ("ms", 1e6), ("s", 1e9), ("m", 6e10), ("h", 3.6e12)];
 
-/// Nanoseconds. Errors: the text of Go's `time.ParseDuration`.
+/// Parses a duration to nanoseconds. Errors have the text of Go's `time.ParseDuration`.
 pub fn parse(text: &str) -> Result<i64, String> {
     let (negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),

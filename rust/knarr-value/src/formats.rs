@@ -3,7 +3,7 @@
 //! The messages contain regular expressions, which are part of the API. The checks themselves are written by hand,
 //! because they run on every name and label of every object.
 
-/// The messages of one format for one value.
+/// A validator, which returns the error messages for a value.
 pub type Format = fn(&str) -> Vec<String>;
 
 const LABEL_1123: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";

@@ -79,7 +79,7 @@ pub(crate) fn stored(text: &str) -> Result<Value, Error> {
     Ok(read::Reader::stored(text).document().map_err(|error| *error)?.value)
 }
 
-/// [`stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
+/// [`parse_stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
 pub(crate) fn without_owners(text: &str) -> Result<Value, Error> {
     Ok(read::Reader::stored(text).without_owners().document().map_err(|error| *error)?.value)
 }

@@ -25,7 +25,7 @@ impl Pattern {
         Self { text: Str::from(text), regex: OnceLock::new() }
     }
 
-    /// As it was written.
+    /// The source text of the pattern.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -37,14 +37,14 @@ impl Pattern {
     }
 }
 
-/// Errors: as in [`error`], or it needs more than `bytes_max` of memory.
+/// Compiles a pattern. Fails on a [`syntax_error`], or if it needs more than `bytes_max` of memory.
 pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
     let too_large = || format!("error parsing regexp: expression too large: `{pattern}`");
     let built = RegexBuilder::new(&translate(pattern)).size_limit(bytes_max).build();
     built.map_err(|_| error(pattern).unwrap_or_else(too_large))
 }
 
-/// Why Go would not accept a pattern's syntax, in Go's words as far as possible.
+/// Returns the syntax error that Go would report, with Go's text where possible.
 pub fn error(pattern: &str) -> Option<String> {
     if let Some(said) = unlike_go(pattern) {
         return Some(format!("error parsing regexp: {said}"));
@@ -76,13 +76,13 @@ pub fn error(pattern: &str) -> Option<String> {
     Some(format!("error parsing regexp: {said}"))
 }
 
-/// What only Go refuses: repeated repetitions, repetitions of more than 1,000, and unknown escapes.
+/// Finds syntax that only Go rejects: nested repetition operators, counts above 1,000, and unknown escapes.
 fn unlike_go(pattern: &str) -> Option<String> {
     const MAX: u32 = 1000;
     let chars: Vec<char> = pattern.chars().collect();
     let text = |from: usize, to: usize| chars[from..to].iter().collect::<String>();
     let (mut at, mut in_class) = (0, false);
-    let mut repetition = None; // where the last token began, if it was one
+    let mut repetition = None; // The start of the previous token, if it was a repetition.
     while let Some(&c) = chars.get(at) {
         let begin = at;
         at += 1;
@@ -166,7 +166,7 @@ pub fn translate(pattern: &str) -> String {
                     out.push('^');
                     at += 1;
                 }
-                // What comes first is itself, even a bracket.
+                // The first character of a class is literal, even a bracket.
                 if let Some(first @ (']' | '-')) = chars.get(at) {
                     out.push('\\');
                     out.push(*first);

@@ -63,7 +63,7 @@ fn parts(text: &str) -> Result<Parts<'_>> {
     };
     let rest = rest.trim_start_matches('0');
     if rest.is_empty() {
-        // As in Kubernetes: only zeros (or only a sign, which then becomes "0").
+        // As in Kubernetes, only zeros or a lone sign parse as "0".
         return Ok(Parts { positive, num: "0", denom: "", suffix: "" });
     }
     let (num, rest) = take(rest, |b| b.is_ascii_digit());
@@ -177,7 +177,7 @@ impl Quantity {
         let p = parts(text)?;
         let (binary, decimal, mut format) = interpret(p.suffix)?;
         if binary >= 50 && !text.bytes().any(|b| b.is_ascii_digit()) {
-            // Except in their fast path, which accepts `Ki` as 0Ki, a number is required.
+            // Kubernetes requires a number, except on its fast path, which reads `Ki` as 0Ki.
             return Err(Error::Quantity("unable to parse numeric part of quantity".to_owned()));
         }
         let digits = p.num.bytes().chain(p.denom.bytes()).map(|b| b - b'0');

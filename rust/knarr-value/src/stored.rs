@@ -18,7 +18,7 @@ use crate::{Error, Result, Str, Value, json, selector::Labels};
 use std::borrow::Cow;
 use std::fmt::Display;
 
-/// Formats: without and with a version of the kind.
+/// The record formats, without and with an API version.
 const PLAIN: u8 = 1;
 const VERSIONED: u8 = 2;
 const FIXED: usize = 34;
@@ -285,8 +285,7 @@ impl<'a> StoredRef<'a> {
     }
 }
 
-/// [`to_value`] without metadata.managedFields, which are often half of an object: for readers to whom it does not matter
-/// who set a field.
+/// [`to_value`] without metadata.managedFields, which often make up half of an object.
 pub fn to_value_without_owners(bytes: &[u8], revision: impl Display) -> Result<Value> {
     let text = decode(bytes)?.to_json(revision);
     let text = std::str::from_utf8(&text).map_err(|_| Error::Stored("not UTF-8"))?;
@@ -360,8 +359,8 @@ pub fn same(old: &[u8], new: &[u8]) -> bool {
     }
 }
 
-/// The record of an object in canonical order, without kind, apiVersion and resourceVersion. version: of the kind in
-/// whose form the object is; empty if some members of the store's group cannot read it yet.
+/// Encodes a canonical object as a record, without kind, apiVersion and resourceVersion. `version` is the object's API
+/// version; it is empty while some members cannot read versioned records.
 pub fn of_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Vec<u8> {
     let mut text = Vec::with_capacity(2048);
     let hole = write_json(value, &mut text);

@@ -18,19 +18,19 @@ use crate::record::{Record, Uid};
 
 type Map<K, V> = HashMap<K, V, FixedState>;
 
-/// One way of counting.
+/// The counts for one choice of grouping fields.
 #[derive(Debug)]
 pub(crate) struct Counts {
-    /// The common values of a group after its namespace: the labels, then the requested fields.
+    /// The slots to group by, besides the namespace: the labels, then the requested fields.
     slots: Box<[usize]>,
     of: Map<Uid, Map<Box<[Atom]>, u32>>,
 }
 
-/// The objects of one controller with equal values. fields: in the requested order.
+/// The objects of one controller that have equal values in the requested fields.
 #[derive(Debug, Clone, Copy)]
 pub struct Group<'v> {
     pub count: u32,
-    /// An object of any namespace can name the controller's uid.
+    /// Groups are per namespace, because an object in any namespace can name the controller's uid.
     pub namespace: Atom,
     pub labels: Atom,
     pub fields: &'v [Atom],

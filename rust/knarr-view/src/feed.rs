@@ -1,4 +1,4 @@
-//! How an informer fills a view: with the bytes of lists and watches, as they arrive.
+//! Fills a view from the raw bytes of list and watch responses.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +7,7 @@ use crate::{Error, Page, Projection, View};
 /// Maximum size of an incomplete watch event.
 const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// A view and the incomplete rest of its watch. The text is parsed without locking the view.
+/// A view and the buffer for a partial watch event. Text is parsed without locking the view.
 pub struct Feed {
     view: Arc<Mutex<View>>,
     projection: Arc<Projection>,
@@ -28,32 +28,31 @@ impl Feed {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A list begins. Objects that it does not contain are gone when it ends.
+    /// Starts a list. Objects that it does not contain are removed when it finishes.
     pub fn begin(&self) {
         self.view().begin();
     }
 
-    /// One list answer.
+    /// Applies one page of a list.
     pub fn page(&self, body: &[u8]) -> Result<Page, Error> {
         let (page, batch) = self.projection.parse_list(body)?;
         self.view().apply(batch);
         Ok(page)
     }
 
-    /// The list is complete. revision: that of the list.
+    /// Finishes a list that was read at `revision`.
     pub fn finish(&self, revision: &str) {
         let mut view = self.view();
         view.finish();
         view.reached(revision.parse().unwrap_or(0));
     }
 
-    /// A watch begins: the rest of the last one is discarded.
+    /// Discards the partial event of the previous watch.
     pub fn reset(&self) {
         self.rest.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Bytes of a watch, split anywhere. Complete lines are processed, the rest waits for the next call. Returns the
-    /// newest revision, or 0.
+    /// Applies the complete lines in a chunk of a watch and buffers the rest. Returns the newest revision, or 0.
     pub fn chunk(&self, body: &[u8]) -> Result<u64, Error> {
         let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(end) = body.iter().rposition(|&byte| byte == b'\n') else {

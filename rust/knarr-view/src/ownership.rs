@@ -53,7 +53,7 @@ struct Siblings {
     uids: Vec<Uid>,
 }
 
-/// See the module.
+/// Tracks owners and dependents across the views of all kinds.
 #[derive(Default)]
 pub struct Ownership {
     members: Vec<Option<Member>>,
@@ -94,7 +94,7 @@ impl Ownership {
         Ok(self.members.len() - 1)
     }
 
-    /// A kind is no longer served.
+    /// Removes a kind that is no longer served.
     pub fn part(&mut self, number: usize) {
         if let Some(member) = self.members.get_mut(number).and_then(Option::take) {
             member.lock().leave_untouched();

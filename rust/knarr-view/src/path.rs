@@ -18,7 +18,7 @@ use crate::scan::{Cursor, text_of};
 pub(crate) const LABELS: usize = 0;
 pub(crate) const OWNERS: usize = 1;
 pub(crate) const FIXED: usize = 2;
-// Parsed into the draft, but stored elsewhere in the record.
+// The slots of identity fields, which a record stores outside its atoms.
 const NAME: usize = 0;
 const NAMESPACE: usize = 1;
 const UID: usize = 2;
@@ -31,7 +31,7 @@ struct Node {
     fields: Vec<(Box<[u8]>, Node)>,
     /// Applied to every element; the largest number counts.
     max: Option<Box<Node>>,
-    /// (member, value, below): for lists of objects, and for objects.
+    /// The `[member=value]` filters, each with the paths below it.
     items: Vec<(Box<[u8]>, Box<str>, Node)>,
 }
 
@@ -324,7 +324,7 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
     Ok(())
 }
 
-/// Scans one object; returns what is below the first of its members that a path refers to.
+/// Scans an object and returns the trie node of the first `[member=value]` filter that it matches.
 fn chosen<'n>(node: &'n Node, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Option<&'n Node>, Error> {
     let mut chosen = None;
     cursor.members(|key, at| {

@@ -109,7 +109,7 @@ impl Pool {
         if atom.is_absent() { b"" } else { &self.entries[atom.0 as usize - 1].text }
     }
 
-    /// Texts held.
+    /// The number of interned texts.
     pub fn len(&self) -> usize {
         self.table.len()
     }

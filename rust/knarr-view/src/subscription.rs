@@ -14,7 +14,7 @@ pub struct SubscriptionId(pub usize);
 pub enum Mapping {
     /// The object's own key.
     Itself,
-    /// The same, only while the JSON of a field contains a text.
+    /// The object's own key, but only while the JSON of a field contains `text`.
     Containing { slot: usize, text: Box<str> },
     /// The key of its controller, if that is of this kind.
     Controller { kind: Box<str> },
@@ -24,8 +24,9 @@ pub enum Mapping {
     Field { slot: usize },
     /// `namespace/value`, with the value of one of its labels.
     Label { name: Box<str> },
-    /// The objects of another view in its namespace whose selector (a field there) matches its labels. map: a plain map
-    /// of labels. orphans: only if it has no controller.
+    /// The keys of objects in another view, in the same namespace, whose selector at `slot` matches the object's
+    /// labels. With `map`, that selector is a plain label map. With `orphans`, objects that have a controller map to
+    /// nothing.
     Selected { view: Arc<Mutex<View>>, slot: usize, map: bool, orphans: bool },
 }
 
@@ -35,7 +36,7 @@ pub(crate) struct Subscription {
     pub slots: Option<Vec<usize>>,
     pub mapping: Mapping,
     pub pending: BTreeSet<String>,
-    /// Nobody uses it any more: it gets no notifications, and the next subscription reuses its place.
+    /// The subscription was cancelled, and its slot is free for reuse.
     pub ended: bool,
 }
 

@@ -38,7 +38,7 @@ enum Waiting {
     Mark(ListMark),
 }
 
-/// Records of one kind. See the module.
+/// The indexed records of one kind.
 pub struct View {
     projection: std::sync::Arc<Projection>,
     pool: Pool,
@@ -55,7 +55,7 @@ pub struct View {
     by_field: Vec<(usize, Map<Atom, Ids>)>,
     counts: Vec<Counts>,
     subscriptions: Vec<Subscription>,
-    /// Exists while a garbage collector uses it; with the slots whose changes matter.
+    /// The slots that a garbage collector watches, and its pending changes. None without a garbage collector.
     touched: Option<([usize; 3], Touched)>,
     revision: u64,
     generation: u32,
@@ -68,7 +68,8 @@ fn key_hash(namespace: Atom, name: &str) -> u64 {
 }
 
 impl View {
-    /// fields: declared paths. label_index: use an index for selectors. field_indexes: some of the declared paths.
+    /// Creates a view of `fields`. `label_index` enables an index for selectors; `field_indexes` lists the fields to
+    /// index.
     pub fn new(fields: &[&str], label_index: bool, field_indexes: &[&str]) -> Result<Self, Error> {
         let projection = Projection::new(fields)?;
         let mut by_field = Vec::new();
@@ -98,7 +99,7 @@ impl View {
         })
     }
 
-    /// For parsing without locking the view.
+    /// Returns the projection, so that callers can parse without locking the view.
     pub fn projection(&self) -> std::sync::Arc<Projection> {
         self.projection.clone()
     }
@@ -283,7 +284,7 @@ impl View {
 
     // ---- changing ----
 
-    /// A list begins. Objects that it does not contain are gone after `finish`.
+    /// Starts a list. Objects that it does not contain are removed by `finish`.
     pub fn begin(&mut self) {
         self.wait_or_do(Waiting::Mark(ListMark::Begin));
     }
@@ -297,7 +298,7 @@ impl View {
         self.wait_or_do(Waiting::Batch(batch));
     }
 
-    /// Nothing changes until `release` has been called as often.
+    /// Defers all changes until the matching `release`. Holds can be nested.
     pub fn hold(&mut self) {
         self.held += 1;
     }
@@ -377,7 +378,7 @@ impl View {
         }
     }
 
-    /// The revision of a list; call this after `finish`.
+    /// Records the revision of a list. Call it after `finish`.
     pub fn reached(&mut self, revision: u64) {
         self.wait_or_do(Waiting::Mark(ListMark::Reached(revision)));
     }
@@ -513,7 +514,7 @@ impl View {
         }
     }
 
-    /// The declared fields without the fixed ones, for creating a lens with all of them.
+    /// The declared fields, without labels and owners.
     pub fn fields(&self) -> &[String] {
         &self.projection.paths()[FIXED..]
     }

@@ -1,4 +1,4 @@
-//! How an autoscaler is shown.
+//! Table cells of HorizontalPodAutoscaler.
 
 use knarr_schema::table::Row;
 use knarr_schema::table::cells::list;

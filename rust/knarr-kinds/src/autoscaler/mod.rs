@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler: what it measures, and its two versions.
+//! HorizontalPodAutoscaler: validation of metrics, and conversion between v1 and v2.
 
 mod cells;
 mod versions;
@@ -38,7 +38,7 @@ const SOURCES: [(&str, &str); 5] = [
     ("ContainerResource", "containerResource"),
 ];
 
-/// Applied to a metric: the field of its type is set, and no other.
+/// Checks a metric: the field of its type is set, and no other.
 fn metric(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given: Vec<&str> =
         SOURCES.iter().map(|(_, field)| *field).filter(|field| !scope.get(field).is_null()).collect();
@@ -54,8 +54,7 @@ fn metric(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the spec: the scale target needs a group. Only a ReplicationController has none, and accepted values stay
-/// valid.
+/// Checks that the scale target has an API group. A ReplicationController and an already stored value need none.
 fn target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (reference, path) = (scope.get("scaleTargetRef"), scope.path.field("scaleTargetRef"));
     let field = |name: &str, of: &Value| of.str_at(&[name]).to_owned();

@@ -1,7 +1,8 @@
-//! autoscaling/v1 knows one metric, the CPU that pods use of what they requested. Everything else that v2 has stands in annotations
-//! there, so that a client of v1 can write back what it has read. Source: kubernetes `pkg/apis/autoscaling/v1/conversion.go`.
+//! Converts between autoscaling/v1 and v2. The only metric of v1 is CPU utilization. All other fields of v2 are kept in
+//! annotations, so that a v1 client can write back what it has read. Source: kubernetes
+//! `pkg/apis/autoscaling/v1/conversion.go`.
 //!
-//! An annotation that is not what it should be counts as absent.
+//! A malformed annotation counts as absent.
 
 use knarr_value::{Map, Value, json, value};
 
@@ -116,13 +117,12 @@ const SOURCES: [Source; 5] = [
     ),
 ];
 
-/// Applied to a new object of v1: converted as it will be read again. Fields that an update may not change stay in the
-/// annotations too.
+/// Normalizes a v1 object by a round trip through v2. Annotations for fields that an update may not change are kept.
 pub fn as_read(hpa: &mut Value, old: Option<&Value>) {
     keep(hpa, old, [CURRENT, CONDITIONS]);
 }
 
-/// The same for an update of the status.
+/// Normalizes a v1 object on a status update.
 pub fn status_as_read(hpa: &mut Value, old: Option<&Value>) {
     keep(hpa, old, [METRICS, BEHAVIOR]);
 }
@@ -162,7 +162,6 @@ pub fn complete(spec: &mut Value) {
     }
 }
 
-/// The object of v1 in the form of v2.
 pub fn to_v2(hpa: &mut Value) {
     let mut notes = take_notes(hpa);
     let mut parsed = |name: &str| {
@@ -201,7 +200,6 @@ pub fn to_v2(hpa: &mut Value) {
     }
 }
 
-/// The object of v2 in the form of v1.
 pub fn to_v1(hpa: &mut Value) {
     let mut notes = take_notes(hpa);
     notes.clear();
@@ -258,7 +256,7 @@ pub fn to_v1(hpa: &mut Value) {
     }
 }
 
-/// The annotations that represent fields of v2. They are removed.
+/// Removes and returns the annotations that represent v2 fields.
 fn take_notes(hpa: &mut Value) -> Map {
     let mut notes = Map::new();
     let Some(annotations) = hpa.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) else {
@@ -296,7 +294,7 @@ fn cpu(percent: &Value) -> Value {
     value!({"type": "Resource", "resource": {"name": "cpu", "target": (target)}})
 }
 
-/// Metrics in the form of a v1 annotation; None if they are something else.
+/// Converts the metrics of a v1 annotation. Returns None if they are malformed.
 fn metrics_of(found: &Value, status: bool) -> Option<Vec<Value>> {
     found.as_list()?.iter().map(|metric| metric_to_v2(metric, status)).collect()
 }

@@ -1,4 +1,4 @@
-//! How objects are converted between versions: not at all, or by a webhook.
+//! Validates `spec.conversion` of a definition.
 //!
 //! Kubernetes validates an older form of the definition, so its errors name `webhookClientConfig`.
 
@@ -13,7 +13,7 @@ use crate::{text, webhook};
 
 const NULL: &Value = &Value::Null;
 
-/// old: the stored definition on an update.
+/// On an update, `old` is the stored definition.
 pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = spec.get("conversion").unwrap_or(NULL);
     if given.is_null() {
@@ -48,7 +48,7 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
         errors.push(FieldError::required(config_path.text(), "required when strategy is set to Webhook"));
     } else {
         webhook::check_client(config, &config_path, errors);
-        // Before a definition is established, anything is accepted; it is then not established.
+        // An invalid CA bundle is accepted until the definition is established, but keeps it from becoming so.
         let must = old.is_some_and(is_established) && untrusted(before("clientConfig")).is_none();
         if let Some(why) = untrusted(config).filter(|_| must) {
             let bundle = config.get("caBundle").cloned().unwrap_or_default();
@@ -64,7 +64,7 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
     webhook::check_versions(versions, &versions_path, known, errors);
 }
 
-/// Why no certificate can be verified with a webhook's `caBundle`. An empty one stands for the system's CAs.
+/// Returns why a webhook's `caBundle` is unusable. An empty bundle selects the system's CAs.
 fn untrusted(config: &Value) -> Option<String> {
     let bundle = STANDARD.decode(text(config, "caBundle")).unwrap_or_default();
     if bundle.is_empty() {
@@ -88,8 +88,8 @@ fn blocks(text: &str) -> Vec<Vec<u8>> {
     decoded.filter_map(Result::ok).collect()
 }
 
-/// Checks the outline of a certificate: a sequence of what is signed, the algorithm, and the signature. Whoever connects to
-/// the webhook checks the rest. Errors: Go's text.
+/// Checks the outer DER structure of a certificate: signed data, algorithm and signature. The TLS client checks the
+/// rest. Errors have Go's text.
 fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     const SEQUENCE: u8 = 0x30;
     const BIT_STRING: u8 = 0x03;

@@ -1,4 +1,4 @@
-//! Whether the defaults in a schema fit the schema.
+//! Validates the defaults in a schema against that schema.
 //!
 //! Source: apiextensions-apiserver `pkg/apiserver/schema/defaulting/validation.go`.
 

@@ -71,7 +71,7 @@ fn fill(definition: &mut Value) {
     remember_stored(definition, None);
 }
 
-/// Versions in which objects may be stored stay in the status until somebody has migrated these objects.
+/// Adds the storage version to `status.storedVersions`, where it stays until its objects are migrated.
 fn remember_stored(definition: &mut Value, _old: Option<&Value>) {
     let Some(name) = stored(definition).map(str::to_owned) else { return };
     let known = definition.path(&["status", "storedVersions"]).and_then(Value::as_list).unwrap_or_default();
@@ -82,7 +82,7 @@ fn remember_stored(definition: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Checks a whole definition, except for what is true of the metadata of all objects.
+/// Validates a definition, except for its standard metadata.
 fn definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let new = scope.value;
     let spec = new.get("spec").unwrap_or(&Value::Null);
@@ -115,7 +115,7 @@ fn stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
         return;
     }
     let stored = versions(new).iter().filter(|version| is(version, "storage")).map(|version| text(version, "name"));
-    // There must be only one, and each error shows the whole list.
+    // Cap the errors, because each prints the whole list. Only one storage version is valid anyway.
     for name in stored.take(8).filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
         errors.push(FieldError::invalid(path, known.clone(), format!("must have the storage version {name}")));
     }

@@ -14,16 +14,16 @@ use crate::{list, text};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 
-/// What depends on where a schema stands.
+/// Restrictions that depend on a schema's position.
 #[derive(Clone, Copy)]
 struct Place<'a> {
-    /// Why there may be no default.
+    /// The reason why a default is forbidden here, if it is.
     no_default: Option<&'a str>,
-    /// In the type or the metadata of an object.
+    /// The schema is within apiVersion, kind or metadata.
     in_meta: bool,
 }
 
-/// Checks a version's schema. given: `{openAPIV3Schema: ...}`. status: the version has a subresource with that name.
+/// Validates a version's `{openAPIV3Schema: ...}`. `status` says whether it has a status subresource.
 pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let Some(schema) = part(given, "openAPIV3Schema") else { return };
     let here = path.field("openAPIV3Schema");
@@ -45,7 +45,7 @@ pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<Fiel
     }
 }
 
-/// With a separate status, the schema of the status is taken out of the whole, so nothing may speak of both.
+/// With a status subresource, the status is validated alone, so the root may not have constraints across fields.
 fn at_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const ALLOWED: [(&str, &str); 22] = [
         ("Description", "description"),
@@ -131,7 +131,7 @@ fn each(schema: &Value, path: &Path<'_>, root: bool, place: Place<'_>, errors: &
     rules::texts(schema, path, errors);
 }
 
-/// The part of JSON Schema that Kubernetes supports.
+/// Rejects the JSON Schema keywords that Kubernetes does not support.
 fn supported(schema: &Value, path: &Path<'_>, place: Place<'_>, errors: &mut Vec<FieldError>) {
     let kind = text(schema, "type");
     if !kind.is_empty() && !TYPES.contains(&kind) {

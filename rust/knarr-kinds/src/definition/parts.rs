@@ -111,7 +111,7 @@ fn versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A version as Kubernetes shows it in errors: its internal struct. moved: the fields that are at the top of the spec.
+/// Formats a version like Go's internal struct, for errors. `moved` lists the fields hoisted to the top of the spec.
 fn dumped(version: &Value, moved: [bool; 4]) -> Value {
     let mut out = Map::new();
     let or = |field: &str, missing: Value| version.get(field).cloned().unwrap_or(missing);
@@ -155,7 +155,7 @@ fn deprecation(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Of the spec, or of the accepted names in the status.
+/// Validates `spec.names` or `status.acceptedNames`.
 pub fn names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_names(scope.value, scope.path, errors);
 }
@@ -187,7 +187,6 @@ fn check_names(names: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// What an update may not change.
 pub fn unchanged(spec: &Value, old: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let before = old.get("spec").unwrap_or(NULL);
     let fixed: [&[&str]; 4] = [&["scope"], &["names", "kind"], &["group"], &["names", "plural"]];

@@ -14,9 +14,9 @@ use super::structural::{part, properties};
 use crate::{list, text};
 
 const RULES: &str = "x-kubernetes-validations";
-/// The most that one rule may cost by its estimate, for all values that an object can have.
+/// The limit on one rule's estimated cost, summed over all values that it can apply to.
 const RULE_MAX: u64 = 10_000_000;
-/// The same for all rules of a schema.
+/// The limit on the estimated cost of all rules in a schema.
 const SCHEMA_MAX: u64 = 100_000_000;
 const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
@@ -62,8 +62,8 @@ pub fn texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Compiles all rules of a schema that is structural. errors: those found so far; rules in parts that have some are not
-/// compiled, because what they see is not certain.
+/// Compiles all rules of a structural schema. Parts that already have `errors` are skipped, because their types are
+/// uncertain.
 pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let wrong: BTreeSet<String> = errors.iter().map(|error| error.path.clone()).collect();
     let mut walk = Walk { wrong, errors, total: 0, costly: Vec::new() };
@@ -82,13 +82,13 @@ pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::forbidden(path.text(), excess(what, total, SCHEMA_MAX)));
 }
 
-/// What is known about the values at a schema.
+/// The type and cardinality of the values that a schema describes.
 struct Place {
-    /// None if it has not been translated.
+    /// The CEL declaration, if it has been built yet.
     decl: Option<Arc<Decl>>,
-    /// How many there can be; None if the schema sets no limit.
+    /// The maximum number of such values; None if the schema sets no limit.
     count: Option<u64>,
-    /// The path below which old and new values cannot be told to belong together.
+    /// The path below which old and new values cannot be correlated.
     uncorrelated: Option<String>,
 }
 

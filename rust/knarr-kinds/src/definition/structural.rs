@@ -1,5 +1,5 @@
-//! Whether a schema is structural: every field has one type, which can be found without looking at `allOf`, `anyOf`,
-//! `oneOf` and `not`. These may only restrict what exists already.
+//! Checks that a schema is structural: every field has one type, declared outside `allOf`, `anyOf`, `oneOf` and `not`.
+//! These may only constrain declared fields.
 //!
 //! Source: apiextensions-apiserver `pkg/apiserver/schema/{validation,complete}.go`.
 
@@ -100,7 +100,7 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
     }
 }
 
-/// The fields that every object has.
+/// Validates the schemas of apiVersion, kind and metadata.
 fn typical(schema: &Value, level: Level, object: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let at = path.field("properties");
     for name in ["kind", "apiVersion"] {
@@ -131,7 +131,7 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
     matches!(alternatives, [first, second] if only(first, "integer") && only(second, "string"))
 }
 
-/// skip: the alternatives, or those in the first of `allOf`, only say that a value is an integer or a string.
+/// `skip` exempts `anyOf`, and the `anyOf` in the first `allOf`, where they only express int-or-string.
 fn restrictions(schema: &Value, skip: (bool, bool), path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
@@ -154,7 +154,7 @@ fn restrictions(schema: &Value, skip: (bool, bool), path: &Path<'_>, errors: &mu
     }
 }
 
-/// A schema that may only restrict.
+/// Validates a schema inside a combinator, which may only constrain values.
 fn nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const EMPTY: &str = "must be empty to be structural";
     const UNDEFINED: &str = "must be undefined to be structural";
@@ -193,8 +193,8 @@ fn nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldErr
     }
 }
 
-/// Everything that alternatives mention must exist in the structure. at: the place in the structure; by: that of the
-/// alternative.
+/// Checks that `structure` declares every field that combinators mention. `at` is the path in the structure, and `by`
+/// the path in the combinator.
 fn complete(schema: &Value, structure: &Value, at: &Path<'_>, by: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["allOf", "anyOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {

@@ -27,7 +27,7 @@ pub fn completions(row: &Row<'_>) -> Value {
     .into()
 }
 
-/// From its start to its end, or until now.
+/// The time from a Job's start to its completion, or until now.
 pub fn duration(row: &Row<'_>) -> Value {
     let time = |field: &str| row.object.path(&["status", field]).filter(|at| !at.is_null());
     let seconds = |at: &Value| Timestamp::parse(at.as_str().unwrap_or("")).map(|at| at.seconds);

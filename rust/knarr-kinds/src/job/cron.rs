@@ -47,7 +47,7 @@ const MONTHS: Bounds = Bounds {
 };
 const WEEKDAYS: Bounds = Bounds { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
 
-/// The schedules of the short forms.
+/// The expansions of shorthands such as `@hourly`.
 const SHORT: &[(&str, &str)] = &[
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
@@ -63,8 +63,8 @@ pub fn is_time_zone(name: &str) -> bool {
 }
 
 impl Schedule {
-    /// Errors: the reason why it is invalid. A time zone in front (`TZ=UTC 0 5 * * *`) is parsed and ignored: a CronJob
-    /// has a field for it, and other rules refuse a schedule with one.
+    /// Parses a schedule. A leading time zone (`TZ=UTC 0 5 * * *`) is parsed and ignored: a CronJob has a field for it,
+    /// and other rules reject a schedule with one.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut text = text;
         if text.is_empty() {

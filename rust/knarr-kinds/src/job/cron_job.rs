@@ -5,7 +5,7 @@ use knarr_schema::FieldError;
 use knarr_schema::rules::Scope;
 use knarr_value::Value;
 
-/// Applied to a schedule that is not empty.
+/// Checks a schedule that is not empty.
 pub fn schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     if let Err(words) = Schedule::parse(text) {
@@ -17,7 +17,7 @@ pub fn schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a time zone that is set. Source: kubernetes `pkg/apis/batch/validation/validation.go`, validateTimeZone.
+/// Checks a time zone that is set. Source: kubernetes `pkg/apis/batch/validation/validation.go`, validateTimeZone.
 pub fn time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     let mut refuse = |detail: String| errors.push(FieldError::invalid(scope.path.text(), name, detail));
@@ -42,7 +42,7 @@ pub fn time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `manualSelector` of the template: the Jobs of a CronJob always get their selector from the server.
+/// Checks `manualSelector` of the template: the Jobs of a CronJob always get their selector from the server.
 pub fn no_manual_selector(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.as_bool() == Some(true) {
         errors.push(FieldError::not_supported(scope.path.text(), Value::Bool(true), &["nil", "false"]));

@@ -30,7 +30,7 @@ fn valid(values: &[&str]) -> String {
     format!("valid values: [{}]", quoted.join(" "))
 }
 
-/// Must be one of `values`, which the error for a missing value lists.
+/// Checks that the value is one of `values`.
 fn choice(value: &str, values: &[&str], path: String, errors: &mut Errors) {
     if value.is_empty() {
         errors.push(FieldError::required(path, valid(values)));
@@ -39,7 +39,6 @@ fn choice(value: &str, values: &[&str], path: String, errors: &mut Errors) {
     }
 }
 
-/// An error without a value.
 pub(super) fn bare(path: String, detail: &str) -> FieldError {
     FieldError { value: None, ..FieldError::invalid(path, Value::Null, detail) }
 }
@@ -54,7 +53,7 @@ const INTERNAL: &[(&str, &[&str])] = &[
 const FAILURE_RULE: &[&str] = &["action", "onExitCodes", "onPodConditions"];
 const SUCCESS_RULE: &[&str] = &["succeededIndexes", "succeededCount"];
 
-/// A value in Kubernetes' error: an internal struct, with Go's names and every field.
+/// Formats a value for errors like Go's internal struct, with Go's names and every field.
 pub(super) fn internal(value: &Value, holder: &str) -> Value {
     match value {
         Value::List(items) => items.iter().map(|item| internal(item, holder)).collect(),
@@ -78,14 +77,14 @@ pub(super) fn internal(value: &Value, holder: &str) -> Value {
     }
 }
 
-/// Applied to a policy on update.
+/// Checks that an update does not change a policy.
 pub fn policy_fixed(scope: &Scope<'_>, errors: &mut Errors) {
     if !same(scope.value, scope.old.unwrap_or(&NULL)) {
         errors.push(FieldError::invalid(scope.path.text(), internal(scope.value, "policy"), "field is immutable"));
     }
 }
 
-/// Applied to the template of a Job that has never run, on update: only fields that affect scheduling, labels and
+/// Checks the template of a Job that has never run, on update: only fields that affect scheduling, labels and
 /// annotations may change.
 pub fn scheduling(scope: &Scope<'_>, errors: &mut Errors) {
     let rest = |template: &Value| {
@@ -112,7 +111,7 @@ pub fn scheduling(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Applied to a Job: a generated selector and its labels must match this Job and no other.
+/// Checks a Job: a generated selector and its labels must match this Job and no other.
 pub fn generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     let (metadata, spec) = (scope.get("metadata"), scope.get("spec"));
     let selector = spec.get("selector").unwrap_or(&NULL);
@@ -147,7 +146,7 @@ pub fn generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Applied to a Job: the index is appended to the host names of an indexed Job's pods, so they must be short enough.
+/// Checks a Job: the index is appended to the host names of an indexed Job's pods, so they must be short enough.
 pub fn host_names(scope: &Scope<'_>, errors: &mut Errors) {
     let (name, spec) = (text(scope.get("metadata"), "name"), scope.get("spec"));
     let completions = spec.get("completions").and_then(Value::as_i64).unwrap_or(0);
@@ -160,7 +159,7 @@ pub fn host_names(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Applied to `managedBy` if it is set: `domain/path`.
+/// Checks `managedBy` if it is set: `domain/path`.
 pub fn managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     let (given, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     match given.split_once('/') {
@@ -184,7 +183,7 @@ pub fn managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Applied to a JobSpec with a `podFailurePolicy`.
+/// Checks a JobSpec with a `podFailurePolicy`.
 pub fn failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("podFailurePolicy");
     let rules_path = policy.field("rules");
@@ -267,7 +266,7 @@ fn exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&str>, error
     }
 }
 
-/// Applied to a JobSpec with a `successPolicy`.
+/// Checks a JobSpec with a `successPolicy`.
 pub fn success_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("successPolicy");
     if scope.text("completionMode") != "Indexed" {

@@ -50,7 +50,7 @@ impl Update<'_> {
         FieldError::invalid(self.path.child(field), internal(&value, field), detail)
     }
 
-    /// A number, or 0 if it is missing.
+    /// An error that shows the field's number, or 0 if it is missing.
     fn counter(&self, field: &str, detail: &str) -> FieldError {
         FieldError::invalid(self.path.child(field), Value::Int(self.number(field)), detail)
     }
@@ -64,7 +64,7 @@ impl Update<'_> {
     }
 }
 
-/// Applied to a Job on an update of `status`.
+/// Checks a Job on an update of `status`.
 pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let update = Update {
         spec: scope.get("spec"),

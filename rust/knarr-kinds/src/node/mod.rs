@@ -37,7 +37,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Applied to a Node: its taints, which Kubernetes' errors place below `metadata`.
+/// Checks a Node: its taints, which Kubernetes' errors place below `metadata`.
 fn taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let list = metadata.field("taints");

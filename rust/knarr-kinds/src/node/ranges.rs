@@ -29,7 +29,7 @@ const PREFIX: &str = "podcidrs/";
 const ADDED: &str = "knarr.dev/pod-ranges";
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
 const HOLLOW: &str = "hollow://";
-/// Many more than the Nodes that a master creates at once.
+/// The number of remembered offers, far more than the Nodes that a master creates at once.
 const OFFERS: usize = 4096;
 const RANDOM_TRIES: usize = 32;
 
@@ -147,7 +147,7 @@ pub fn align_fields(node: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Applied to `podCIDRs`, if they are new or changed. Otherwise one node could reserve all ranges.
+/// Checks that new or changed `podCIDRs` have one range per IP family, so that no node can reserve all ranges.
 pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.as_list().unwrap_or_default();
     let sixes = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
@@ -234,8 +234,9 @@ impl Behavior for Nodes {
 }
 
 impl Nodes {
-    /// The next free range, in turn. So a range is not reused immediately after its release, and concurrent Nodes try
-    /// different ones. If the Node has just lost a range, another master has the same turn, and this one moves away.
+    /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
+    /// different ones. If the Node has just lost a race for a range, another master is at the same position, so this
+    /// one jumps elsewhere.
     fn next(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
         let span = Cidr::span(size);
         let count = Cidr::span(all.prefix) / span;

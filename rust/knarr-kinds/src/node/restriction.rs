@@ -17,7 +17,7 @@ use crate::list;
 #[serde(deny_unknown_fields)]
 pub struct NodeRestriction {}
 
-/// What a kubelet changes in a claim when it expands the volume, and what the server changes with every write.
+/// The claim fields that a kubelet changes when it expands a volume, and those that the server changes on every write.
 const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["status", "capacity"],
     ["status", "conditions"],
@@ -173,7 +173,7 @@ fn mirror(request: &AdmissionRequest<'_>, node: &str, pod: &Value, reads: Reads<
     }
 }
 
-/// A resource of the API that the pod needs.
+/// Returns a resource type that the pod refers to, if there is any.
 fn referenced_resource(pod: &Value) -> Option<&'static str> {
     let named = [
         (ReferenceKind::ServiceAccount, "serviceaccounts"),

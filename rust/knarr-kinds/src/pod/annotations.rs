@@ -26,7 +26,7 @@ fn annotation<'v>(pod: &'v Value, key: &str) -> Option<&'v str> {
     pod.path(&["metadata", "annotations", key])?.as_str()
 }
 
-/// Applied to a Pod.
+/// Checks a Pod.
 pub fn of_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let path = metadata.field("annotations");
@@ -45,7 +45,7 @@ pub fn of_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_values(scope, &path, errors);
 }
 
-/// Applied to a pod template. Kubernetes' errors omit `metadata` here.
+/// Checks a pod template. Kubernetes' errors omit `metadata` here.
 pub fn of_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_values(scope, &scope.path.field("annotations"), errors);
 }

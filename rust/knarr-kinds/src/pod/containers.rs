@@ -6,7 +6,7 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-/// Applied to a list of containers that run together: no two may use the same host port.
+/// Checks a list of containers that run together: no two may use the same host port.
 pub fn host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, container) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
@@ -27,7 +27,7 @@ pub fn host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a PodSpec: an init container must not have the name of another container.
+/// Checks a PodSpec: an init container must not have the name of another container.
 pub fn init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = |container: &Value| container.get("name").and_then(Value::as_str).unwrap_or("").to_string();
     let mut seen: BTreeSet<String> = scope.get("containers").as_list().unwrap_or(&[]).iter().map(name).collect();
@@ -42,7 +42,7 @@ pub fn init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a PodSpec with the host's network: the host port must equal the container port. A template may omit it,
+/// Checks a PodSpec with the host's network: the host port must equal the container port. A template may omit it,
 /// because it is set when the pod is created.
 pub fn host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // A pod has a status, a template does not.
@@ -62,7 +62,7 @@ pub fn host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a container: each `envFrom` has exactly one source. Kubernetes' error names the list.
+/// Checks a container: each `envFrom` has exactly one source. Kubernetes' error names the list.
 pub fn env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.path.field("envFrom");
     for (index, source) in scope.get("envFrom").as_list().unwrap_or(&[]).iter().enumerate() {
@@ -96,7 +96,7 @@ pub fn env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a container: its resize policy.
+/// Checks a container: its resize policy.
 pub fn resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("resizePolicy");
     let never = scope.frame.parent.and_then(|f| f.value.get("restartPolicy")).and_then(Value::as_str) == Some("Never");
@@ -165,7 +165,7 @@ pub fn escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
     }
 }
 
-/// Applied to the init containers, which are checked one by one. Kubernetes' errors name the first in any case.
+/// Checks the init containers, which are checked one by one. Kubernetes' errors name the first in any case.
 pub fn init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for container in scope.value.as_list().unwrap_or(&[]).iter().filter(|container| container.get("ports").is_some()) {
         host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);

@@ -85,7 +85,7 @@ fn requests_from_limits(resources: &mut Value) {
     } else if requests.len() != before {
         sort(requests);
     }
-    // The order is claims, limits, requests; that of the table is limits, requests, claims.
+    // Move `claims` to the end, as in the type table.
     if let Some(claims) = resources.remove("claims") {
         resources.insert("claims", claims);
     }
@@ -131,8 +131,8 @@ fn host_network_ports(container: &mut Value) {
     }
 }
 
-/// A new pod with pod-level resources gets the huge pages of its containers. This is no default, because a stored pod's
-/// spec must not change.
+/// Copies the containers' huge pages to the pod-level resources of a new pod. This is not a default, because a stored
+/// pod's spec must not change.
 pub fn pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
     let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
     let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());

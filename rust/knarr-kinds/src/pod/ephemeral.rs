@@ -10,7 +10,7 @@ use knarr_schema::rules::{NULL, Scope};
 use super::update::diff;
 use crate::{by_field, list, text};
 
-/// Applied to a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
+/// Checks a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
 /// containers do not change.
 pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let containers = ["containers", "initContainers"].into_iter().flat_map(|field| list(scope.value, field));
@@ -40,8 +40,7 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a Pod on an update through the subresource. The node runs a mirror pod from its own file, so it would
-/// ignore the container.
+/// Rejects ephemeral containers in a mirror pod. The node runs that pod from a file and would ignore them.
 pub fn not_static(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = ["spec", "ephemeralContainers"];
     let changed = scope.value.path(&path) != scope.old.and_then(|old| old.path(&path));

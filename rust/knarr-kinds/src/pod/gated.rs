@@ -24,17 +24,17 @@ const SPECS: [&[&str]; 4] = [
     &["spec"],
 ];
 
-/// Applied to a Pod's status.
+/// Drops the gated fields of a Pod's status.
 pub fn drop_status_fields(status: &mut Value) {
     for field in ["initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses"] {
         remove(status, &[field, "allocatedResourcesStatus"]);
     }
 }
 
-/// Applied to a Pod, or to an object with a pod template.
+/// Drops the gated fields of a Pod or a pod template.
 pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     let Some(place) = SPECS.into_iter().find(|place| object.path(place).is_some()) else { return };
-    // A controller recognizes what it has created by the template, so that must stay equal to the owner's.
+    // A controller finds its objects by comparing templates, so an owned template must stay equal to its owner's.
     if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {
         return;
     }
@@ -76,7 +76,7 @@ fn has(value: &Value, path: &[&str]) -> bool {
 fn remove(value: &mut Value, path: &[&str]) {
     match (value, path) {
         (Value::List(items), _) => items.iter_mut().for_each(|item| remove(item, path)),
-        // A lifecycle that has nothing else is dropped with it.
+        // Drop the lifecycle too if it becomes empty.
         (Value::Map(map), ["lifecycle", field])
             if map
                 .get("lifecycle")

@@ -4,7 +4,7 @@ use knarr_schema::rules::{Frame, Scope};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-/// Applied to an HTTPGetAction; errors name the list.
+/// Checks an HTTPGetAction; errors name the list.
 pub fn header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for header in scope.get("httpHeaders").as_list().unwrap_or(&[]) {
         let name = header.get("name").and_then(Value::as_str).unwrap_or("");
@@ -14,8 +14,8 @@ pub fn header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a sleep: it must not exceed the pod's grace period. The surrounding groups are handler, lifecycle,
-/// container and PodSpec.
+/// Checks a sleep: it must not exceed the pod's grace period. The surrounding groups are handler, lifecycle, container
+/// and PodSpec.
 pub fn sleep_seconds(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut frame: Option<&Frame<'_>> = Some(scope.frame);
     let mut grace = None;

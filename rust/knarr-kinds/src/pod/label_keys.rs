@@ -66,8 +66,8 @@ fn add(term: &mut Value, labels: &Map, field: &str, operator: &str) {
     }
 }
 
-/// Applied to an affinity term or a spread constraint. The selector of a pod already has the merged keys, so one of
-/// them is a conflict only if the selector has it twice.
+/// Checks an affinity term or a spread constraint. The selector of a pod already has the merged keys, so one of them is
+/// a conflict only if the selector has it twice.
 pub fn check(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let keys = |field: &str| crate::list(scope.value, field).iter().map(|key| key.as_str().unwrap_or(""));
     let selector = scope.get("labelSelector");

@@ -67,7 +67,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Applied to a new Pod or a template: an annotation and a field must name the same profile.
+/// Checks a new Pod or a template: an annotation and a field must name the same profile.
 pub fn match_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(annotations) = scope.value.path(&["metadata", "annotations"]) else { return };
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));

@@ -27,16 +27,16 @@ const RESOURCES: &[&str] = &[
     "requests.memory",
 ];
 
-/// The context of a reference to the pod's own fields.
+/// Options of the rules for downward API references.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Use {
-    /// For a file in a volume, not for the environment.
+    /// The reference is in a volume rather than an environment variable.
     #[serde(default)]
     pub volume: bool,
 }
 
-/// All paths that the downward API supports, in any context.
+/// Whether the downward API supports the path in any context.
 fn convertible(path: &str) -> bool {
     matches!(
         path,
@@ -58,7 +58,6 @@ fn convertible(path: &str) -> bool {
     )
 }
 
-/// At a `fieldRef`.
 pub fn field(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let expressions = if given.volume { VOLUME_FIELDS } else { ENV_FIELDS };
     let (version, path) = (scope.text("apiVersion"), scope.text("fieldPath"));
@@ -100,7 +99,6 @@ pub fn field(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a `resourceFieldRef`.
 pub fn resource(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("resource");
     let huge = name.starts_with("requests.hugepages-") || name.starts_with("limits.hugepages-");

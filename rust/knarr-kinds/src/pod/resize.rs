@@ -55,7 +55,7 @@ fn merge(new: &[Value], old: &[Value]) -> Vec<Value> {
     new.iter().zip(old).map(one).collect()
 }
 
-/// Applied to the pod, on an update through the subresource.
+/// Checks the pod, on an update through the subresource.
 pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let before = scope.old.unwrap_or(&NULL);
     let (new, old) = (scope.get("spec"), before.get("spec").unwrap_or(&NULL));
@@ -123,7 +123,7 @@ fn sidecar(container: &Value) -> bool {
     text(container, "restartPolicy") == "Always"
 }
 
-/// False: no further comparison is possible.
+/// Checks that the list of containers is unchanged. Returns false if they cannot be compared further.
 fn same_containers(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     for field in ["containers", "initContainers"] {

@@ -25,7 +25,7 @@ fn is_standard(name: &str) -> bool {
     matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with(HUGE)
 }
 
-/// Objects for which a quota has its own names.
+/// Whether the name is one of a quota's built-in object counts.
 fn is_object_count(name: &str) -> bool {
     matches!(
         name,
@@ -112,18 +112,18 @@ fn pod_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A separate ResourceList, such as a node's capacity. Its keys are parts of the path in errors, as in Kubernetes.
+/// Validates a standalone ResourceList, such as a node's capacity. As in Kubernetes, error paths include its keys.
 pub fn amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
         amount(name, value, scope.path.child(name), errors);
     }
 }
 
-/// The owner of the requirements.
+/// Options of the rule for ResourceRequirements.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Of {
-    /// Those of the whole pod, not of a container.
+    /// The requirements belong to the pod rather than a container.
     #[serde(default)]
     pod: bool,
 }
@@ -191,7 +191,7 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
 }
 
-/// Applied to the limits of something that is not a container but has the same fields.
+/// Checks the limits of something that is not a container but has the same fields.
 pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     requirements(&Of { pod: false }, scope, errors);
 }
@@ -244,13 +244,13 @@ fn claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldErr
     }
 }
 
-/// Applied to a pod's `overhead`, which is validated like the limits of a container.
+/// Checks a pod's `overhead`, which is validated like the limits of a container.
 pub fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let limits = knarr_value::value!({"limits": (scope.value.clone())});
     check_limits(&Scope { value: &limits, old: None, ..*scope }, errors);
 }
 
-/// Applied to the resources of a pod: its containers must fit into them. `$` is the PodSpec.
+/// Checks the resources of a pod: its containers must fit into them. `$` is the PodSpec.
 pub fn within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(quantity);

@@ -31,7 +31,7 @@ pub fn searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Errors name the gate, not its name.
+/// Validates a gate's name. Errors are reported on the gate itself.
 pub fn gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("name");
     for message in formats::qualified_name(name) {
@@ -54,7 +54,7 @@ pub fn spread_repeated(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Errors name `namespace`, next to the list.
+/// Validates the namespaces of an affinity term. Errors are reported on the sibling path `namespace`.
 pub fn affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for name in scope.value.as_list().unwrap_or(&[]) {
         let name = name.as_str().unwrap_or("");
@@ -77,7 +77,7 @@ pub fn toleration_effect(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::invalid(scope.path.text(), effect, detail));
 }
 
-/// Errors about a value name the operator.
+/// Validates a toleration's value. Errors are reported on its operator.
 pub fn toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let value = scope.text("value");
     let detail = match scope.text("operator") {
@@ -99,7 +99,7 @@ pub fn trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a spread constraint: minDomains is only allowed if unsatisfied constraints prevent scheduling.
+/// Checks a spread constraint: minDomains is only allowed if unsatisfied constraints prevent scheduling.
 pub fn min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(domains) = scope.get("minDomains").as_i64() else { return };
     let path = scope.path.child("minDomains");
@@ -113,7 +113,7 @@ pub fn min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `os`: errors name it, not its name.
+/// Validates `os.name`. Errors are reported on `os`.
 pub fn os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.text("name") {
         "linux" | "windows" => {}
@@ -122,7 +122,7 @@ pub fn os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the name of a sysctl: it must not belong to a namespace that the pod shares with the host. `$$` is the
+/// Checks the name of a sysctl: it must not belong to a namespace that the pod shares with the host. `$$` is the
 /// PodSpec.
 pub fn host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const OF_IPC: [&str; 10] =

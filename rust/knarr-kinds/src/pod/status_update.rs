@@ -8,7 +8,7 @@ use knarr_value::Value;
 
 use crate::{by_field, list, text};
 
-/// Applied to the pod on an update of `status`.
+/// Checks the pod on an update of `status`.
 pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     let path = scope.path.field("status");
@@ -88,7 +88,7 @@ fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: Kind) -
     }
 }
 
-/// At most one address per family, and the first must equal the single one.
+/// Checks that there is at most one address per family, and that the first equals the field `single`.
 fn addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let ips: Vec<&str> = list(status, list_field).iter().map(|ip| text(ip, "ip")).collect();
     let place = path.field(list_field);

@@ -12,7 +12,7 @@ use crate::list;
 
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// At `spec`, on update.
+/// Validates an update of `spec`.
 pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value, scope.old.unwrap_or(&NULL));
     for field in ["containers", "initContainers"] {
@@ -35,7 +35,7 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// False: nothing else can be compared.
+/// Validates changed images. Returns false if the specs cannot be compared further.
 fn images(scope: &Scope<'_>, field: &str, new: &[Value], old: &[Value], errors: &mut Vec<FieldError>) -> bool {
     let path = scope.path.field(field);
     if new.len() != old.len() {
@@ -74,7 +74,7 @@ fn deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldE
     false
 }
 
-/// Existing ones must stay, but the seconds of a NoExecute one may change.
+/// Existing tolerations must stay; only their `tolerationSeconds` may change.
 fn tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     let comparable = |one: &Value| ["key", "operator", "value", "effect"].map(|field| one.str_at(&[field]).to_owned());
     let now: BTreeSet<_> = list(new, "tolerations").iter().map(comparable).collect();

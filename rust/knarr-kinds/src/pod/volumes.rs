@@ -142,8 +142,8 @@ pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a downward API volume or projection: each file has a path and exactly one source. Errors name the
-/// volume's source, not the file.
+/// Checks a downward API volume or projection: each file has a path and exactly one source. Errors name the volume's
+/// source, not the file.
 pub fn downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for file in list(scope.value, "items") {
         let here = Scope { value: file, old: None, ..*scope };
@@ -177,7 +177,7 @@ pub fn downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a projected volume: no two sources may write the same path, and a token must have one.
+/// Checks a projected volume: no two sources may write the same path, and a token must have one.
 pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for source in list(scope.value, "sources") {
@@ -207,7 +207,7 @@ pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a Pod: the claim of an ephemeral volume is called `POD-VOLUME`. That must be a valid name, and no other
+/// Checks a Pod: the claim of an ephemeral volume is called `POD-VOLUME`. That must be a valid name, and no other
 /// volume may use it.
 pub fn ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (pod, volumes) = (scope.value.str_at(&["metadata", "name"]), list(scope.get("spec"), "volumes"));

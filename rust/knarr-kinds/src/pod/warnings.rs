@@ -58,7 +58,7 @@ const WHOLE_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 type Lines = Vec<FieldError>;
 
-/// A line `path: words`.
+/// Adds the warning `path: words`.
 fn say(path: String, words: impl Into<String>, lines: &mut Lines) {
     lines.push(FieldError::invalid(path, Value::Null, words));
 }
@@ -72,14 +72,14 @@ pub fn deprecated_label(key: &str) -> Option<&'static str> {
     NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
 }
 
-/// The purpose of a name.
+/// Options of the warning about names: what the name is used for.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Becomes {
     becomes: String,
 }
 
-/// For an object whose name becomes part of a hostname.
+/// Warns about a name that is unsuitable as part of a hostname.
 pub fn name(given: &Becomes, scope: &Scope<'_>, lines: &mut Lines) {
     let wrong = formats::dns1123_label(text(scope.get("metadata"), "name"));
     if !wrong.is_empty() {
@@ -92,7 +92,7 @@ pub fn name(given: &Becomes, scope: &Scope<'_>, lines: &mut Lines) {
     }
 }
 
-/// For a Pod or a PodTemplateSpec.
+/// Collects the warnings of a Pod or a PodTemplateSpec.
 pub fn run(scope: &Scope<'_>, lines: &mut Lines) {
     let (spec, spec_path) = (scope.get("spec"), scope.path.field("spec"));
     node_selection(spec, &spec_path, lines);
@@ -184,7 +184,7 @@ fn node_selection(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
     }
 }
 
-/// Applied to a NodeSelectorTerm whose values have been validated.
+/// Checks a NodeSelectorTerm whose values have been validated.
 pub fn required_node_term(scope: &Scope<'_>, lines: &mut Lines) {
     node_term(scope.value, false, scope.path, lines);
 }

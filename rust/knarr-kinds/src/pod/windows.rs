@@ -10,7 +10,7 @@ const DOMAIN_BYTES_MAX: usize = 255;
 const USER_BYTES_MAX: usize = 104;
 const NOT_IN_USERS: &str = r#""/\:;|=,+*?<>@[]"#;
 
-/// Applied to `runAsUserName`: `USER` or `DOMAIN\USER`.
+/// Checks `runAsUserName`: `USER` or `DOMAIN\USER`.
 pub fn user_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(name) = scope.value.as_str() else { return };
     let mut fail = |why: &str| errors.push(FieldError::invalid(scope.path.text(), name, format!("runAsUserName{why}")));
@@ -49,7 +49,7 @@ fn is_dns_label(label: &str) -> bool {
     knarr_schema::formats::dns1123_label(&label.to_ascii_lowercase()).is_empty()
 }
 
-/// Applied to a PodSpec: either all containers are host processes, in the host's network, or none is.
+/// Checks a PodSpec: either all containers are host processes, in the host's network, or none is.
 pub fn host_process(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: [&str; 3] = ["securityContext", "windowsOptions", "hostProcess"];
     let of_pod = scope.value.path(&FIELD).and_then(Value::as_bool);

@@ -1,4 +1,4 @@
-//! What PodSecurity adds to the audit event of a pod or template.
+//! The audit annotations of PodSecurity.
 //!
 //! Source: pod-security-admission `admission/admission.go`, ValidatePod and ValidatePodController.
 
@@ -10,7 +10,7 @@ use super::policy::Level;
 use super::{PodSecurity, concerns, pod_of, told};
 
 impl PodSecurity {
-    /// The keys lack their prefix.
+    /// Returns the audit annotations, without the prefix of their keys.
     pub(super) fn audit_notes(
         &self,
         request: &AdmissionRequest<'_>,

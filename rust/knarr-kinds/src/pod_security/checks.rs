@@ -13,7 +13,7 @@ use crate::{list, text};
 /// The newest version (1.x) in which a check was added or changed.
 const NEWEST: u32 = 34;
 
-/// What a pod does that its level forbids: a short reason, and details.
+/// A failed check, with a short reason and details.
 pub struct Violation {
     pub reason: String,
     pub detail: String,
@@ -112,7 +112,7 @@ fn containers(names: &[&str]) -> String {
     format!("{} {}", words("container", "containers", names.len()), quoted(names))
 }
 
-/// Who sets a field: the pod, containers, or both.
+/// Names the pod and the containers that set a field, for a message.
 fn setters(pod: bool, names: &[&str]) -> String {
     let parts = [pod.then(|| "pod".to_owned()), (!names.is_empty()).then(|| containers(names))];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
@@ -303,7 +303,7 @@ fn is_confined(profile: &str) -> bool {
     matches!(profile, "RuntimeDefault" | "Localhost")
 }
 
-/// Seccomp profiles that do not restrict anything, by who sets them.
+/// Reports the pod or containers that set an unconfined seccomp profile.
 fn unconfined(pod: Subject<'_>) -> Option<Violation> {
     fn bad(holder: &Value) -> Option<&str> {
         profile(holder).filter(|kind| !is_confined(kind))
@@ -341,7 +341,7 @@ fn seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
 }
 
 fn sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
-    /// Each with the version since which it is allowed.
+    /// The allowed sysctls, each with the first minor version that allows it.
     const ALLOWED: &[(&str, u32)] = &[
         ("kernel.shm_rmid_forced", 0),
         ("net.ipv4.ip_local_port_range", 0),

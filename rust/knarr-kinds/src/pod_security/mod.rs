@@ -215,8 +215,7 @@ fn invalid(namespace: &Value, errors: &[FieldError]) -> Denied {
     }
 }
 
-/// The violations of a new level by existing pods. Of the pods with the same controller, only the first is checked at
-/// first.
+/// Warns about existing pods that violate a new level. One pod of each controller is checked before the others.
 fn existing_pods(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let (first, others): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {

@@ -126,7 +126,7 @@ impl Policy {
         [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]
     }
 
-    /// What the labels ask for, as text. None if this policy checks nothing, or the same as the default.
+    /// Describes the levels that the labels set. Returns None if the policy checks nothing or equals the default.
     pub fn labelled(&self, default: &Policy, labels: &Value) -> Option<String> {
         let checked = |policy: &Policy| {
             policy.modes().into_iter().filter(|(_, one)| one.level != Level::Privileged).collect::<Vec<_>>()

@@ -39,7 +39,7 @@ pub const NATIVES: Natives = Natives {
 
 const QUOTAS: &str = "resourcequotas";
 
-/// Applied to a map of amounts by resource.
+/// Checks a map of amounts by resource.
 fn amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.as_map().into_iter().flatten() {
         let path = scope.path.key(name).text();
@@ -73,7 +73,7 @@ fn fits(scope: &str, resource: &str) -> bool {
     !is_standard_quota(resource) || of_scope(scope).is_none_or(|resources| resources.contains(&resource))
 }
 
-/// Applied to the spec: its scopes must exist, be consistent, and apply to the limited resources.
+/// Checks the spec: its scopes must exist, be consistent, and apply to the limited resources.
 fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bounded: Vec<&str> = scope.get("hard").as_map().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
     let mut known_fits = BTreeMap::new();
@@ -84,7 +84,7 @@ fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (all_scopes, path) = (scope.get("scopes"), scope.path.field("scopes"));
     let invalid = |path: String, value: &Value, detail: &str| FieldError::invalid(path, value.clone(), detail);
     let names: BTreeSet<&str> = all_scopes.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
-    // These errors are equal, and each shows the whole list.
+    // Cap these errors, because they are identical and each prints the whole list.
     for _ in names.iter().filter(|name| of_scope(name).is_none()).take(REPEATED_ERRORS_MAX) {
         errors.push(invalid(path.text(), all_scopes, "unsupported scope"));
     }
@@ -144,7 +144,7 @@ fn shown_selector(expressions: &[Value]) -> Value {
     Value::Map(shown)
 }
 
-/// Applied to the scopes on update: they must not change, except for their order.
+/// Checks the scopes on update: they must not change, except for their order.
 fn same_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let set = |value: &Value| -> BTreeSet<Str> {
         value.as_list().unwrap_or(&[]).iter().filter_map(|one| Some(Str::from(one.as_str()?))).collect()
@@ -166,7 +166,7 @@ fn shown(row: &Row<'_>, limits: bool) -> Value {
     lines.collect::<Vec<_>>().join(", ").into()
 }
 
-/// A limit in a quota: the resource and its amount.
+/// The hard limits of a quota, by resource.
 fn bounds(quota: &Value) -> impl Iterator<Item = (&Str, Quantity)> {
     let hard = quota.path(&["spec", "hard"]).and_then(Value::as_map).into_iter().flatten();
     hard.filter_map(|(name, value)| Some((name, Quantity::parse(value.as_str()?).ok()?)))
@@ -185,7 +185,7 @@ fn is_fine(resource: &str) -> bool {
     matches!(resource, "cpu" | "requests.cpu" | "limits.cpu")
 }
 
-/// The reverse of [`counted`], in the same format as the limit.
+/// The inverse of [`to_counter_units`], in the same format as the limit.
 fn written(resource: &str, amount: i64, bound: &Quantity) -> String {
     let quantity = match bound.format() {
         _ if is_fine(resource) => Quantity::milli(amount),

@@ -14,10 +14,10 @@ use knarr_value::time::Timestamp;
 
 use crate::{list, text};
 
-/// With the names in quotas: cpu in thousandths, everything else in units.
+/// Usage by quota resource name: cpu in millicores, everything else in whole units.
 pub type Taken = BTreeMap<String, i64>;
 
-/// How many devices count for a request for all of them.
+/// The number of devices charged for a request with allocation mode `All`.
 const DEVICES_MAX: i64 = 32;
 const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
 const OF_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
@@ -41,7 +41,6 @@ pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     }
 }
 
-/// What an object takes.
 pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
     let mut taken = Taken::new();
     let count = match request.group {
@@ -64,8 +63,8 @@ pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
     taken
 }
 
-/// What a deleted pod no longer takes once its time is over, because its node may be lost: all but the object count.
-/// As in Kubernetes, the time ends one more grace period after the deletionTimestamp.
+/// The usage that a pod stuck in deletion releases, because its node may be lost: everything but its object count. As
+/// in Kubernetes, this happens one grace period after the deletionTimestamp.
 pub fn lapsed(pod_object: &Value, now: WallTime) -> Taken {
     let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));
     let grace = pod_object.path(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);

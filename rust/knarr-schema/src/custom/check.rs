@@ -1,7 +1,7 @@
 //! Validation of a value against its [`Node`], with the messages of kube-openapi's `pkg/validation/validate`.
 //!
-//! Each check counts how much of a value has fitted. If none of several alternatives (`anyOf`, `oneOf`) fits, the errors
-//! of the one that fitted best are reported, as in Kubernetes.
+//! Validation counts the checks that a value passes. If no alternative of `anyOf` or `oneOf` matches, the errors of the
+//! closest one are reported, as in Kubernetes.
 //!
 //! On an update, errors in parts that have not changed are ignored (ratcheting), so that an object remains writable
 //! after its schema has become stricter. Source: apiextensions-apiserver `pkg/apiserver/validation/ratcheting.go`.
@@ -14,8 +14,7 @@ use super::counterparts::Counterparts;
 use super::node::{Additional, Checks, Child, Kind, List, Node};
 use crate::error::{FieldError, Reason, quote};
 
-/// Bytes of errors after which the rest of a value is not checked. Each item of a long list may repeat a long part of
-/// the schema.
+/// Validation stops after this many bytes of errors. Each item of a long list may repeat a long part of the schema.
 pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The errors of a value, and how many checks it has passed.
@@ -28,7 +27,7 @@ struct Outcome {
     matches: usize,
 }
 
-/// An error, with the whole text that Kubernetes compares.
+/// An error with its full text, by which Kubernetes removes duplicates.
 struct Found {
     error: FieldError,
     text: String,
@@ -69,7 +68,7 @@ impl<'a> Old<'a> {
         }
     }
 
-    /// Only the items of maps correspond to each other.
+    /// Indexes the old items. Only lists of type `map` can be correlated.
     fn items(self) -> Option<Counterparts<'a>> {
         let List::Map(keys) = &self.node.list else { return None };
         Some(Counterparts::new(self.old.as_list()?, keys))
@@ -82,8 +81,7 @@ impl<'a> Old<'a> {
     }
 }
 
-/// The errors of a value. prefix: the path of the value, for errors; paths in their texts begin below it. old: the value
-/// that it replaces.
+/// Validates a value that replaces `old`. `prefix` is added to the field paths of errors, but not to their messages.
 pub fn check(node: &Node, value: &Value, prefix: &str, old: Option<&Value>) -> Vec<FieldError> {
     let old = old.map(|old| Old { value, old, node });
     let outcome = Walk { prefix }.ratcheted(node, value, &mut String::new(), old);
@@ -122,7 +120,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Checks a value, and forgives errors if it has not changed.
+    /// Validates a value, ignoring its errors if it is unchanged.
     fn ratcheted(&self, node: &Node, value: &Value, path: &mut String, old: Option<Old<'_>>) -> Outcome {
         let mut outcome = self.value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
@@ -217,7 +215,7 @@ impl Walk<'_> {
         if let Some(named) = &checks.format {
             let counted = wanted.contains("integer") || wanted == "number";
             match value {
-                // Kubernetes leaves these to the format.
+                // Kubernetes reports these mismatches in the format check.
                 Value::Str(_) | Value::List(_) if !counted => return None,
                 Value::Str(_) | Value::List(_) => {}
                 _ if !fits => return refused(&named.name, format),
@@ -351,7 +349,7 @@ impl Walk<'_> {
                 _ => continue,
             };
             path.push_str(name);
-            // An object's own type cannot be forgiven: both versions of it are shown as the requested one.
+            // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
             let typed = end == 0 && matches!(name.as_str(), "kind" | "apiVersion");
             let old = if typed { None } else { old.and_then(|old| old.key(name)) };
             out.merge(self.ratcheted(below, inner, path, old));

@@ -1,7 +1,7 @@
-//! What a conversion webhook is given, and what becomes of its answers.
+//! Prepares objects for a conversion webhook, and processes its responses.
 //!
-//! Like Kubernetes, an object gets the defaults of the version that it is stored in before it is converted, and is fitted
-//! to the schema of the other version afterwards.
+//! As in Kubernetes, an object gets the defaults of its storage version before conversion, and is pruned to the target
+//! version's schema afterwards.
 
 use knarr_value::{Map, Str, Value};
 
@@ -13,8 +13,8 @@ impl Custom {
         self.webhook.as_ref()
     }
 
-    /// The version from which the webhook must convert a record before it is an object of this version. None: it need not.
-    /// form: what the record says about how it was written.
+    /// The version from which the webhook must convert a record with the schema tag `form`; None if no conversion is
+    /// needed.
     pub fn converted_from<'a>(&'a self, form: &'a str) -> Option<&'a str> {
         self.webhook.as_ref()?;
         let version = form.split('@').next().filter(|version| !version.is_empty());
@@ -31,12 +31,12 @@ impl Custom {
         &self.stored().name
     }
 
-    /// What records say that were written in this version with its schema of now.
+    /// The tag of this version's current schema.
     pub fn own_form(&self) -> &Str {
         &self.own.form
     }
 
-    /// The fields of a record as it is now in the version that it was written in.
+    /// Prunes and defaults a record with the current schema of the version that it was written in.
     pub fn as_written(&self, form: &str, fields: Map) -> Map {
         let then = self.written(form);
         let mut value = Value::Map(fields);
@@ -48,7 +48,7 @@ impl Custom {
         }
     }
 
-    /// What a webhook has answered, as an object of `version`.
+    /// Prunes an object from the webhook to the schema of `version`.
     pub fn accept(&self, version: &str, mut value: Value) -> Value {
         if let Some(version) = self.versions.iter().find(|one| one.name == version) {
             fit(&mut value, &version.root, &mut Vec::new());
@@ -57,7 +57,7 @@ impl Custom {
         value
     }
 
-    /// The same for the stored version, with its defaults: a record can then be read as it is.
+    /// Prunes and defaults an object from the webhook for the storage version, so that reads need no further work.
     pub fn accept_stored(&self, value: Value) -> Value {
         let mut value = self.accept(&self.stored().name, value);
         prune::fill(&mut value, &self.stored().root);

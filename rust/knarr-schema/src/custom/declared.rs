@@ -1,4 +1,4 @@
-//! The types that the rules of a custom kind see: its schema as declarations for CEL.
+//! Translates the schema of a custom kind into CEL type declarations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use knarr_cel::schema::{Decl, Merge, Property};
 use knarr_value::{Map, Value, value};
 
-/// What the rules at a schema may use. object: the schema of whole objects, which have a kind and metadata.
+/// Translates a schema. `object` is set if it describes a whole resource, with a kind and metadata.
 pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
     let flag = |name: &str| schema.get(name) == Some(&Value::Bool(true));
     let limit = |name: &str| schema.get(name).and_then(Value::as_i64).map(|n| n.max(0) as u64);
@@ -32,7 +32,6 @@ pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
     Arc::new(declared.nullable(flag("nullable")))
 }
 
-/// A schema inside of another one.
 fn part(schema: &Value) -> Arc<Decl> {
     decl(schema, schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)))
 }
@@ -62,7 +61,7 @@ fn fields(schema: &Value, object: bool) -> Decl {
     }))
 }
 
-/// Of the metadata, rules see the names only, unless the schema declares these itself.
+/// Declares the implicit fields. Rules see only the names in metadata, unless the schema declares these fields itself.
 fn add_meta(properties: &mut Map) {
     let is = |path: &[&str], kind: &str| {
         let (first, rest) = path.split_first()?;

@@ -46,7 +46,7 @@ const CHECKS: &[Check] = &[
 ];
 
 impl Format {
-    /// None for a format that Kubernetes does not know, and for none.
+    /// Looks up a format. Returns None if the name is empty or unknown to Kubernetes.
     pub fn find(name: &str) -> Option<Self> {
         let plain = name.replace('-', "");
         let (_, check) = CHECKS.iter().find(|(known, _)| *known == plain)?;
@@ -79,8 +79,8 @@ patterns! {
     SCHEME = r"^[a-zA-Z][a-zA-Z0-9+.-]*:";
 }
 
-/// Go's `url.ParseRequestURI`, as far as it refuses anything: absolute, without control characters and spaces in the
-/// host, and with well-formed escapes in the path.
+/// Whether Go's `url.ParseRequestURI` accepts the text: it is absolute, has no control characters, no spaces in the
+/// host, and well-formed escapes in the path.
 fn uri(text: &str) -> bool {
     let rest = match SCHEME.is_match(text) {
         true => text.split_once(':').map_or("", |(_, rest)| rest),

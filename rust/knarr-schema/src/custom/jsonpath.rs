@@ -8,9 +8,9 @@ use std::cmp::Ordering;
 
 use knarr_value::Value;
 
-/// Ranges or filters inside of each other. Parsing and searching recurse for each.
+/// The maximum nesting of ranges and filters, which bounds recursion.
 const DEPTH_MAX: usize = 16;
-/// Values that the search for a column may visit: more than an object has. Each `..` multiplies them.
+/// The maximum number of values visited for one column. No object has this many, but each `..` multiplies them.
 const VISITS_MAX: usize = 1_000_000;
 
 type Path = Vec<Step>;
@@ -22,7 +22,7 @@ pub struct JsonPath {
     has_stray_end: bool,
 }
 
-/// Text or a path. With a body: `{range PATH}BODY{end}`.
+/// A text or path. It has a body if it is `{range PATH}BODY{end}`.
 #[derive(Clone, Debug, PartialEq)]
 struct Block(Path, Option<Vec<Block>>);
 
@@ -32,10 +32,10 @@ enum Step {
     Word(String),
     Field(String),
     Wildcard,
-    /// `..`: everything that has children, from here down.
+    /// `..`: this value and all its descendants, except leaves.
     Descent,
     Index(i64),
-    /// From, to (exclusive), every how many. Negative positions count from the end.
+    /// Start, exclusive end, and step. Negative positions count from the end.
     Slice([Option<i64>; 3]),
     Union(Vec<Path>),
     /// Without an operator, the left path must find something.
@@ -52,7 +52,7 @@ pub enum Error<'v> {
 }
 
 impl JsonPath {
-    /// The error is kubectl's message.
+    /// Parses a template. Errors have kubectl's text.
     pub fn template(mut text: &str) -> Result<Self, String> {
         let mut paths = Vec::new();
         while !text.is_empty() {
@@ -65,17 +65,17 @@ impl JsonPath {
         Ok(Self { blocks, has_stray_end })
     }
 
-    /// A path without braces. None if Kubernetes does not understand it either.
+    /// Parses a path without braces. Returns None if it is invalid.
     pub fn parse(path: &str) -> Option<Self> {
         Self::template(&format!("{{{path}}}")).ok()
     }
 
-    /// The value for a column. None also after an error, or more than [`VISITS_MAX`] visits.
+    /// Returns the first match, or None if there is none, the search fails, or it exceeds [`VISITS_MAX`].
     pub fn first<'v>(&'v self, value: &'v Value) -> Option<&'v Value> {
         self.run(value, Search { allow_missing: true, visits_left: VISITS_MAX }).ok()?.first()?.first().copied()
     }
 
-    /// What each part of the template finds. `allow_missing`: a missing field is no error.
+    /// Returns the matches of each part of the template. With `allow_missing`, a missing field is not an error.
     pub fn find<'v>(&'v self, value: &'v Value, allow_missing: bool) -> Result<Vec<Values<'v>>, Error<'v>> {
         self.run(value, Search { allow_missing, visits_left: usize::MAX })
     }
@@ -188,7 +188,7 @@ impl Search {
 
     fn accepts<'v>(&mut self, item: &'v Value, left: &'v Path, sign: &str, right: &'v Path) -> Result<bool, Error<'v>> {
         if sign.is_empty() {
-            // Go tests what a failed step returns, which is its input, unless a field is missing.
+            // In Go, a failed step returns its input, so the test passes unless a field is missing.
             return match self.walk(left, vec![item]) {
                 Err(Error::Other(_)) => self.visit(1).map(|()| false),
                 found => Ok(found.map_or(true, |found| !found.is_empty())),
@@ -268,7 +268,7 @@ impl<'t> Parser<'t> {
         Parser { rest: &format!("{path}}}"), depth: deeper(self.depth)? }.path()
     }
 
-    /// Up to and with the closing brace.
+    /// Parses a path, including its closing brace.
     fn path(&mut self) -> Result<Path, String> {
         let mut steps = Vec::new();
         let begins_word = |c: char| c == '_' || c.is_alphanumeric();
@@ -356,7 +356,7 @@ impl<'t> Parser<'t> {
         Ok(vec![if parts.len() == 1 { Step::Index(bounds[0].unwrap_or(0)) } else { Step::Slice(bounds) }])
     }
 
-    /// Up to the first `)` outside of the first pair of quotes.
+    /// Parses a filter. It ends at the first `)` outside the first pair of quotes.
     fn filter(&mut self) -> Result<Step, String> {
         let (mut quote, mut is_closed, mut before) = (None, false, '(');
         let text = self.until(|c| {

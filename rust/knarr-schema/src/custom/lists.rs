@@ -1,4 +1,4 @@
-//! Rules beyond the schema: sets and maps in lists have no duplicates, and embedded objects have valid metadata.
+//! Validates that lists of type `set` and `map` have no duplicates, and that embedded objects have valid metadata.
 //!
 //! Source: apiextensions-apiserver `pkg/apiserver/schema/{listtype,objectmeta}`.
 
@@ -11,7 +11,7 @@ use crate::path::Path;
 use crate::rules::meta::{Finalizers, Meta};
 use crate::rules::scope::{Frame, NoGroups, Scope};
 
-/// Duplicates in the lists of an object that are sets or maps.
+/// Reports duplicates in all lists of type `set` or `map`.
 pub fn unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     match value {
         Value::Map(map) => {
@@ -90,7 +90,7 @@ pub fn embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<Fi
     }
 }
 
-/// A value that may be an embedded object, and those below it.
+/// Validates a value if it is an embedded object, then its descendants.
 pub fn one(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let (true, Value::Map(object)) = (node.embedded, value) {
         typical(object, path, errors);
@@ -125,7 +125,7 @@ fn typical(object: &Map, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 
 fn check_metadata(mut metadata: Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if metadata.str_at(&["name"]).is_empty() {
-        metadata.set_path(&["name"], "unnamed"); // an embedded object needs none
+        metadata.set_path(&["name"], "unnamed"); // An embedded object needs no name.
     }
     let namespaced = !metadata.str_at(&["namespace"]).is_empty();
     let frame = Frame::new(&metadata, None, None);

@@ -1,13 +1,12 @@
-//! Custom kinds: what a CustomResourceDefinition says about its objects, compiled.
+//! Custom kinds, compiled from CustomResourceDefinitions.
 //!
 //! A built-in kind has a type in the table; a custom one has a schema ([`Node`]) for each version. A schema says which
 //! fields an object has, what their defaults are, what is valid, and how the owners of fields share lists and maps.
 //! Everything else (metadata, subresources, admission, columns) works as for built-in kinds.
 //!
-//! Objects are stored in one version, without what its schema does not know. Each record names the version and the
-//! schema it was written with. If the schema has changed since, or another version is requested, the object is fitted to
-//! the schema when it is read, and gets the defaults that it would have now. If the definition names a webhook, only that
-//! can convert between versions ([`conversion`]).
+//! Objects are pruned and stored in one version. Each record has a schema tag, which names the version and the schema
+//! it was written with. If the schema has changed since, or another version is requested, the object is pruned and
+//! defaulted again on read. If the definition names a webhook, only that can convert between versions ([`conversion`]).
 //!
 //! Start reading at [`Custom`], then [`node`].
 
@@ -45,7 +44,7 @@ const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 #[derive(Debug)]
 pub struct Version {
     name: Str,
-    /// What records say that were written with this schema: `v1@` and a hash of it.
+    /// The tag of records written with this schema: the version, `@`, and a hash of the schema.
     form: Str,
     root: Node,
     rules: Option<Rules>,
@@ -61,19 +60,19 @@ pub struct Custom {
     /// All versions of the kind, also those that are not served, and the position of the stored one.
     versions: Vec<Arc<Version>>,
     stored: usize,
-    /// Whether the declaration calls this version the stored one, and whether it is served.
+    /// Whether the declaration marks this version as the storage version.
     marked: (bool, bool),
     /// `spec.conversion.webhook` of the definition.
     webhook: Option<Value>,
     meta: TypeId,
     /// There is a subresource `status`.
     pub status: bool,
-    /// The paths of the numbers and the selector of its scale.
+    /// specReplicasPath, statusReplicasPath and labelSelectorPath.
     scale: Option<[Vec<Str>; 3]>,
 }
 
 impl Custom {
-    /// version: of this kind. Errors: the type table lacks metadata.
+    /// Compiles one version. Fails if the type table lacks ObjectMeta.
     pub fn build(
         doc: &CustomDoc,
         version: &str,
@@ -107,7 +106,7 @@ impl Custom {
         })
     }
 
-    /// Tells the versions of one kind about each other. Returns which of them are served. Errors: none is stored.
+    /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
     pub fn link(versions: &mut [&mut Custom]) -> Result<Vec<bool>, CompileError> {
         let all: Vec<Arc<Version>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
         let stored = versions.iter().position(|one| one.marked.0);
@@ -142,18 +141,18 @@ impl Custom {
         Arc::ptr_eq(&self.own, self.stored())
     }
 
-    /// What new records say.
+    /// The schema tag of new records.
     pub fn form(&self) -> &Str {
         &self.stored().form
     }
 
-    /// Whether a record with this form is an object of this version as it stands.
+    /// Whether a record with the schema tag `form` can be served in this version unchanged.
     pub fn stands_in(&self, form: &str) -> bool {
         form == self.own.form || (form.is_empty() && self.is_stored() && !self.own.defaults_status)
     }
 
-    /// A body in this version's form: metadata is decoded, everything else is fitted to the schema. Errors: the first
-    /// value of wrong type in metadata; all other types are validated later.
+    /// Decodes the metadata of a body and prunes the rest. Only type errors in metadata fail here; validation finds the
+    /// others.
     pub fn decode(&self, types: &TypeTable, kind: &str, value: Value) -> Result<Decoded, DecodeError> {
         let Value::Map(mut map) = value else {
             return crate::decode::decode(types, types.id(TYPE).unwrap_or(self.meta), kind, value);
@@ -195,7 +194,7 @@ impl Custom {
         }
     }
 
-    /// The fields of a record in this version. form: what the record says about how it was written.
+    /// Converts the fields of a record with the schema tag `form` to this version.
     pub fn read(&self, form: &str, fields: Map) -> Map {
         if self.stands_in(form) {
             return fields;
@@ -217,7 +216,7 @@ impl Custom {
         self.versions.iter().find(|one| one.name == name).unwrap_or_else(|| self.stored())
     }
 
-    /// An object of this version as it is stored.
+    /// Converts an object to the storage version.
     pub fn to_stored<'v>(&self, value: &'v Value) -> Cow<'v, Value> {
         if self.is_stored() {
             return Cow::Borrowed(value);
@@ -228,7 +227,7 @@ impl Custom {
         Cow::Owned(value)
     }
 
-    /// The errors of an object beyond those of its metadata. old: the stored one on an update.
+    /// Validates everything but the metadata. On an update, `old` is the stored object.
     pub fn validate(&self, value: &Value, old: Option<&Value>, subresource: &Subresource) -> Vec<FieldError> {
         let root = &self.own.root;
         let status = *subresource == Subresource::Status;
@@ -287,8 +286,7 @@ impl Custom {
         }
     }
 
-    /// Warnings about finalizers that may conflict with those of others, and about rules that do not hold for parts that an
-    /// update has left as they were.
+    /// Warns about unqualified finalizers, and about rules that fail for unchanged parts of the object.
     pub fn warnings(&self, value: &Value, old: Option<&Value>) -> Vec<String> {
         const STANDARD: [&str; 3] = ["orphan", "foregroundDeletion", "kubernetes"];
         let before: BTreeSet<&str> = old.into_iter().flat_map(crate::metadata::finalizers).collect();
@@ -314,7 +312,7 @@ impl Custom {
     }
 }
 
-/// The text of apimachinery's accessors for a value of another type.
+/// The error text of apimachinery's accessors for a type mismatch.
 fn accessor(path: &[Str], found: &Value, wanted: &str) -> String {
     let (path, text, found) = (path.join("."), crate::patch::go_text(found), go_type(found));
     format!(".{path} accessor error: {text} is of the type {found}, expected {wanted}")
@@ -333,7 +331,7 @@ pub fn go_type(value: &Value) -> &'static str {
     }
 }
 
-/// Removes what a schema does not know or allow. unknown: gets the paths.
+/// Removes unknown fields and disallowed nulls. The paths of unknown fields are added to `unknown`.
 fn fit(value: &mut Value, root: &Node, unknown: &mut Vec<String>) {
     prune::prune(value, Some(root), false, &Path::ROOT, unknown);
     prune::drop_nulls(value, root);

@@ -11,7 +11,7 @@ use knarr_value::{Pattern, Str, Value};
 
 use super::formats::Format;
 
-/// `type`.
+/// The `type` of a schema.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// No type is given.
@@ -30,7 +30,7 @@ pub enum Kind {
 pub enum Additional {
     #[default]
     Unset,
-    /// Anything, or nothing.
+    /// The boolean form, which allows or forbids all other properties.
     Allowed(bool),
     Schema(Box<Node>),
 }
@@ -51,18 +51,18 @@ pub struct Node {
     pub nullable: bool,
     /// Unknown fields are kept.
     pub preserve: bool,
-    /// The same, or inherited from a parent; only for the owners of fields.
+    /// This node or an ancestor preserves unknown fields. Only field ownership uses this.
     pub open: bool,
     /// An object with its own apiVersion, kind and metadata. True for the root.
     pub embedded: bool,
     pub int_or_string: bool,
-    /// A string whose format does not make it another type for server-side apply.
+    /// Server-side apply treats the value as a string; some formats change that.
     pub plain_text: bool,
     /// `x-kubernetes-map-type: atomic`.
     pub atomic: bool,
-    /// Something below has a default.
+    /// A descendant has a default.
     pub fills: bool,
-    /// Something below is an embedded object.
+    /// A descendant is an embedded object.
     pub embeds: bool,
     pub list: List,
     pub default: Option<Value>,
@@ -92,7 +92,7 @@ pub struct Checks {
     pub max_properties: Option<i64>,
     pub min_properties: Option<i64>,
     pub enumeration: Vec<Value>,
-    /// The strings among them.
+    /// The string values of the enum, for fast lookup.
     pub enumerated_texts: BTreeSet<Str>,
     pub required: Vec<Str>,
     pub all_of: Vec<Node>,
@@ -101,17 +101,17 @@ pub struct Checks {
     pub not: Option<Box<Node>>,
 }
 
-/// What a map's entry is.
+/// The schema of a map's entry, if it has one.
 #[derive(Clone, Copy)]
 pub enum Child<'a> {
     Known(&'a Node),
-    /// Allowed by `additionalProperties: true`, which says nothing about it.
+    /// The entry is allowed by `additionalProperties: true` and has no schema.
     Untyped,
     Unknown,
 }
 
 impl Node {
-    /// A schema as it stands in a CustomResourceDefinition. root: it is the schema of whole objects.
+    /// Compiles a schema of a CustomResourceDefinition. `root` is set for the top-level schema.
     pub fn build(schema: &Value, root: bool) -> Node {
         let mut node = Builder::default().node(schema, false);
         node.embedded |= root;
@@ -133,7 +133,7 @@ impl Node {
         }
     }
 
-    /// Whether the work for a value depends on more than its size.
+    /// Whether validating a value can take more than linear time.
     pub fn is_expensive(&self) -> bool {
         let is_expensive = |checks: &Checks| {
             checks.pattern.is_some()
@@ -145,7 +145,6 @@ impl Node {
         self.fills || self.checks.as_deref().is_some_and(is_expensive) || self.parts().any(Node::is_expensive)
     }
 
-    /// The schemas of its parts.
     fn parts(&self) -> impl Iterator<Item = &Node> {
         let additional = match &self.additional {
             Additional::Schema(node) => Some(&**node),
@@ -155,7 +154,7 @@ impl Node {
     }
 }
 
-/// The most that defaults may add to an object. Each item of a long list can get a large one.
+/// The maximum size that defaults may add to an object. Each item of a long list can get a large default.
 pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
 
 pub(super) fn unset(value: Option<&Value>, node: &Node) -> bool {
@@ -185,7 +184,7 @@ pub fn growth(value: &Value, node: &Node) -> usize {
     }
 }
 
-/// Patterns are shared: large schemas repeat the same few thousands of times.
+/// Builds nodes and shares their patterns, because large schemas repeat a few patterns thousands of times.
 #[derive(Default)]
 struct Builder {
     patterns: BTreeMap<Str, Arc<Pattern>>,

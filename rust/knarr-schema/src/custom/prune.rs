@@ -10,13 +10,12 @@ use crate::decode::{DecodeError, decode};
 use crate::error::{FieldError, quote};
 use crate::path::Path;
 
-/// The fields that every object has, embedded or not.
+/// Whether the field is apiVersion, kind or metadata.
 pub fn is_typical(name: &str) -> bool {
     matches!(name, "apiVersion" | "kind" | "metadata")
 }
 
-/// Removes what the schema does not know. kept: unknown fields stay, because the value is in a list that keeps them.
-/// unknown: gets the paths.
+/// Removes unknown fields and adds their paths to `unknown`. With `kept`, an enclosing list preserves them instead.
 pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>, unknown: &mut Vec<String>) {
     let kept = kept || node.is_some_and(|node| node.preserve);
     match value {
@@ -57,7 +56,7 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
     }
 }
 
-/// Removes fields that are null, may not be, and have no default.
+/// Removes null fields that are not nullable and have no default.
 pub fn drop_nulls(value: &mut Value, node: &Node) {
     match value {
         Value::Map(map) => {
@@ -86,8 +85,8 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
     }
 }
 
-/// Sets the defaults of missing fields, and of those that are null but may not be. Sets none if they are too large. Such
-/// an object is rejected when it is written, but it may have been stored before its schema got these defaults.
+/// Sets the defaults of missing fields and of non-nullable null fields. It sets none if they are too large: such an
+/// object is rejected on write, but may have been stored before its schema got these defaults.
 pub fn fill(value: &mut Value, node: &Node) {
     if growth(value, node) <= DEFAULT_BYTES_MAX {
         fill_all(value, node);
@@ -132,7 +131,7 @@ fn fill_all(value: &mut Value, node: &Node) {
     }
 }
 
-/// Brings the metadata of embedded objects into its form. Errors: it has wrong types.
+/// Canonicalizes the metadata of all embedded objects. Fails on a type mismatch.
 pub fn embedded(
     types: &TypeTable,
     meta: TypeId,
@@ -170,7 +169,7 @@ pub fn embedded(
     Ok(())
 }
 
-/// The type and the metadata of one embedded object.
+/// Decodes apiVersion, kind and metadata of one embedded object.
 fn typical(
     types: &TypeTable,
     meta: TypeId,
@@ -195,7 +194,7 @@ fn typical(
     Ok(())
 }
 
-/// Decodes metadata. unknown: gets the paths of unknown fields, below `place`.
+/// Decodes metadata, and adds the paths of unknown fields, prefixed with `place`, to `unknown`.
 pub fn metadata_of(
     types: &TypeTable,
     meta: TypeId,
@@ -219,7 +218,7 @@ pub fn unknown_field(path: &str) -> String {
     format!("unknown field {}", quote(path))
 }
 
-/// Sorts the fields below the metadata, like Go sorts the keys of maps. So equal objects have equal texts.
+/// Sorts all fields except those of metadata, as Go sorts map keys, so that equal objects have equal JSON.
 pub fn sort(value: &mut Value) {
     if let Value::Map(map) = value {
         sort_keys(map);

@@ -1,8 +1,8 @@
-//! `x-kubernetes-validations`: rules in the Common Expression Language, beside the schema that they stand at.
+//! Compiles and evaluates the CEL rules in `x-kubernetes-validations`.
 //!
-//! A rule sees the value as `self`. If it reads `oldSelf`, it is evaluated on updates only, where the old value can be found:
-//! in objects, maps, and lists whose items have keys. What an object's rules may cost together is limited.
-//! Source: apiextensions-apiserver `pkg/apiserver/schema/cel/validation.go`.
+//! A rule sees the value as `self`. If it reads `oldSelf`, it runs only on updates, and only where the old value can be
+//! found: in objects, maps and keyed lists. All rules of an object share one cost budget. Source:
+//! apiextensions-apiserver `pkg/apiserver/schema/cel/validation.go`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use super::declared::decl;
 use crate::error::{FieldError, Reason};
 use crate::path::Path;
 
-/// The most that one evaluation may cost, in CEL's units.
+/// The cost limit of one evaluation, in CEL's units.
 const CALL_MAX: u64 = 1_000_000;
-/// The most that all rules of an object may cost.
+/// The cost budget for all rules of an object.
 const OBJECT_MAX: u64 = 10_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
 /// One rule, compiled.
 #[derive(Debug)]
 pub struct Rule {
-    /// Why it cannot be evaluated, as Kubernetes says it.
+    /// The compiled rule, or Kubernetes' compile error.
     pub expression: Result<Expression, String>,
-    /// The expression that makes the message. Only if the rule can be evaluated.
+    /// The compiled `messageExpression`. It is set only if the rule itself compiled.
     pub message: Option<Result<Expression, String>>,
     said: Said,
 }
@@ -40,13 +40,13 @@ struct Said {
     message: String,
     message_expression: String,
     reason: Str,
-    /// Where errors are reported, below the value.
+    /// The field path of errors, relative to the value.
     path: Option<String>,
     optional_old: bool,
 }
 
 impl Rule {
-    /// rule: an element of `x-kubernetes-validations`; schema: where it stands.
+    /// Compiles one element of the `x-kubernetes-validations` of `schema`.
     pub fn compile(rule: &Value, schema: &Value, decl: &Arc<Decl>) -> Self {
         let text = |name| rule.str_at(&[name]).to_owned();
         let optional_old = rule.get("optionalOldSelf") == Some(&Value::Bool(true));
@@ -106,7 +106,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// The rules of whole objects; None if there are none.
+    /// Compiles the rules of a top-level schema. Returns None if it has none.
     pub fn build(schema: &Value) -> Option<Self> {
         mentions(schema).then(|| Self::at(schema, &decl(schema, true))).flatten()
     }
@@ -130,7 +130,7 @@ impl Rules {
         }
         let properties = schema.get("properties").and_then(Value::as_map).into_iter().flatten();
         let properties = properties.filter_map(|(name, inner)| {
-            // What has no type for expressions has no rules either.
+            // Rules on a field without a CEL type are skipped.
             let field = decl.json_field(name).filter(|field| field.decl.is_known())?;
             Some((name.clone(), Self::at(inner, &field.decl)?))
         });
@@ -145,8 +145,7 @@ impl Rules {
         })
     }
 
-    /// Adds the errors of an object to those of its schema. If a value does not even have the right form, the rules are not
-    /// checked.
+    /// Appends rule violations to the schema's errors. The rules are skipped if those include structural errors.
     pub fn check_all(&self, value: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
         let blocks = |reason| {
             matches!(
@@ -163,11 +162,11 @@ impl Rules {
         }
     }
 
-    /// The errors of an object, and warnings: errors of parts that an update has not changed. old: the object before.
+    /// Returns errors and warnings. A violation is only a warning if that part of `old` is unchanged.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
         let mut run = Run { budget: OBJECT_MAX, ..Run::default() };
         let same = Same { current: old.map(|old| (value, old, &*self.decl)), parent: None };
-        // Without a budget the rest is not checked; there is an error that says so.
+        // An exhausted budget stops the checks and has already added its error.
         let _ = run.all(self, value, old, same, &Path::ROOT);
         (run.errors, run.warnings)
     }
@@ -185,11 +184,11 @@ fn mentions(schema: &Value) -> bool {
 /// A value, the one that it replaces, and their type.
 type Pair<'a> = (&'a Value, &'a Value, &'a Decl);
 
-/// What an update has left as it was.
+/// Pairs a value with its old state, to find out whether an update changed it.
 #[derive(Clone, Copy)]
 struct Same<'a> {
     current: Option<Pair<'a>>,
-    /// The nearest value above for which the old one is known.
+    /// The nearest ancestor whose old value is known.
     parent: Option<Pair<'a>>,
 }
 
@@ -198,14 +197,14 @@ impl<'a> Same<'a> {
         if self.current.is_none() { self } else { Same { current, parent: self.current } }
     }
 
-    /// known: the results so far, by the value's address. All items of a list without keys ask about the whole list.
+    /// `known` caches results by address, because every item of an unkeyed list compares the whole list.
     fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
         let pair = self.current.or(self.parent);
         pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| unchanged(value, old, decl)))
     }
 }
 
-/// Whether two values are the same; items with keys may be in another order. What the schema does not know counts as changed.
+/// Whether two values are equal, ignoring the order of keyed lists. Fields unknown to the schema count as changed.
 fn unchanged(value: &Value, old: &Value, decl: &Decl) -> bool {
     match (value, old) {
         (Value::Map(a), Value::Map(b)) => {
@@ -241,7 +240,7 @@ struct Exhausted;
 struct Run {
     budget: u64,
     unchanged: BTreeMap<*const Value, bool>,
-    /// Of the messages of broken rules, in errors and in warnings.
+    /// The size of the violation messages so far. Errors and warnings are counted separately.
     error_bytes: usize,
     warning_bytes: usize,
     errors: Vec<FieldError>,
@@ -290,7 +289,7 @@ impl Run {
                 for (name, value) in map {
                     let old = old.and_then(|old| old.get(name));
                     let below = old.zip(child(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
-                    // The type of an object is converted, so it cannot have changed.
+                    // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
                     let typical = same.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
                     let same = if typical { Same { current: None, parent: None } } else { same.below(below) };
                     if let Some(inner) = &rules.values {
@@ -305,7 +304,7 @@ impl Run {
         Ok(())
     }
 
-    /// The rules at one value.
+    /// Evaluates the rules of one value, without those of its children.
     fn own<'a>(
         &mut self,
         rules: &'a Rules,
@@ -378,7 +377,6 @@ impl Run {
         Ok(())
     }
 
-    /// Reports a rule that does not hold.
     fn broken<'a>(
         &mut self,
         rule: &'a Rule,
@@ -415,7 +413,7 @@ impl Run {
         outcome
     }
 
-    /// The message that an expression makes; None if it makes no usable one. Errors: it costs too much.
+    /// Evaluates `messageExpression`. Returns None if its result is unusable, and fails if it exceeds a cost limit.
     fn message<'a>(
         &mut self,
         expression: &'a Expression,

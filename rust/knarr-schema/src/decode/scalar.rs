@@ -16,7 +16,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// The canonical value of a special scalar; None: another type, which is a type error.
+/// Canonicalizes a special scalar. Returns None if the value has the wrong JSON type.
 pub fn special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
     match (shape, value) {
         (Shape::Quantity, Value::Str(s)) => Some(quantity(s)),
@@ -52,7 +52,7 @@ fn quantity(text: &str) -> Result<Value, String> {
     }
 }
 
-/// Whole seconds (or microseconds), in UTC.
+/// Canonicalizes a time to UTC, with whole seconds or microseconds.
 fn time(shape: &Shape, text: &str) -> Result<Value, String> {
     const MICROS: &str = "2006-01-02T15:04:05.000000Z07:00";
     let parsed = knarr_value::time::Timestamp::parse(text);
@@ -92,7 +92,7 @@ fn bytes(text: &str) -> Result<Value, String> {
     }
 }
 
-/// A float as written in JSON, as far as that is known.
+/// Approximates how a float was written in the JSON source.
 pub fn number(f: f64) -> String {
     let mut text = Vec::new();
     knarr_value::json::write(&Value::Float(f), &mut text);
@@ -135,7 +135,7 @@ pub fn unconverted(shape: &Shape, value: &Value, wanted: &str) -> String {
     }
 }
 
-/// The Go type of a string field that has its own type, because Go's error contains it.
+/// The named Go type of a string field, which Go's errors mention.
 pub fn named(owner: &str, field: &str) -> Option<&'static str> {
     NAMED.iter().find(|(o, f, _)| *o == owner && *f == field).map(|(.., name)| *name)
 }

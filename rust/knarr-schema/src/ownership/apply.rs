@@ -211,8 +211,8 @@ impl Job<'_> {
         Ok((merged, list))
     }
 
-    /// Remove fields that the last apply had set, that this one does not set, and that nobody else owns. last: with its
-    /// version. owned: by version.
+    /// Removes fields that the last apply set, that this one omits, and that nobody else owns. `owned` has one set per
+    /// API version.
     fn prune(&self, merged: Value, (version, last): (&str, &Set), owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
         let version = self.schema.other(own, version).map_or(own, |_| version);

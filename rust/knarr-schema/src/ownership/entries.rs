@@ -31,7 +31,7 @@ impl Identity {
         Identity { manager: text("manager"), apply, api_version: text("apiVersion"), subresource: text("subresource") }
     }
 
-    /// The fields that identify an entry, with their own order.
+    /// The fields that identify an entry, as a sortable key.
     fn key(&self) -> (&str, bool, &str, &str) {
         let version = if self.apply { "" } else { self.api_version.as_str() };
         (&self.manager, self.apply, &self.subresource, version)

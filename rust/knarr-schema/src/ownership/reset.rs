@@ -67,7 +67,7 @@ sets! {
     RESIZE: &[&["spec", "containers"], &["spec", "initContainers"]];
 }
 
-/// The same for a custom kind. status: whether it has that subresource.
+/// The fields of a custom kind that a write can change. `status` says whether it has a status subresource.
 pub(super) fn reach_of_custom(status: bool, subresource: &str) -> Reach {
     match subresource {
         "status" => Reach::AllBut(&SPEC),

@@ -151,7 +151,7 @@ fn order_keys(a: &[(Str, Value)], b: &[(Str, Value)]) -> Ordering {
     a.len().cmp(&b.len())
 }
 
-/// Numbers, strings, booleans, lists, maps, null.
+/// Orders values by type first: numbers, strings, booleans, lists, maps, null.
 fn order_values(a: &Value, b: &Value) -> Ordering {
     let rank = |v: &Value| match v {
         Value::Int(_) | Value::Float(_) => 0,
@@ -304,7 +304,7 @@ impl Set {
         walk(self, &mut Vec::new(), each);
     }
 
-    /// FieldsV1.
+    /// Encodes the set as FieldsV1.
     pub fn to_value(&self) -> Value {
         let mut map = Map::with_capacity(self.0.len());
         for (element, node) in &self.0 {

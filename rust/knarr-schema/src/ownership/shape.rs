@@ -9,19 +9,19 @@ use knarr_value::{Field, Shape, Str, Type, TypeId, TypeTable, Value};
 use super::set::Element;
 use crate::custom::node::{Additional, Kind, List, Node};
 
-/// A place in the schema.
+/// A reference to a part of the schema.
 #[derive(Clone, Copy)]
 pub(super) enum Place<'a> {
     Field(&'a Field),
     Shape(&'a Shape),
     Type(TypeId),
-    /// A part of a custom object. The type is that of its metadata, if it is an object of its own.
+    /// A node of a custom schema, and the metadata type for embedded objects.
     Node(&'a Node, TypeId),
     /// No schema: maps are granular and lists atomic, depending on the value.
     Deduced,
 }
 
-/// What stands there.
+/// The resolved type of a value: scalar, list or map.
 #[derive(Clone, Copy)]
 pub(super) enum Atom<'a> {
     Scalar(Scalar),
@@ -32,7 +32,7 @@ pub(super) enum Atom<'a> {
 /// The declared entries of a map.
 #[derive(Clone, Copy)]
 pub(super) enum Fields<'a> {
-    /// It is no struct.
+    /// A plain map without declared fields.
     None,
     Type(&'a Type),
     Node(&'a Node, TypeId),
@@ -62,7 +62,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Whether a field is one that every object has.
+/// Whether the key is apiVersion, kind or metadata of a resource.
 fn typical(node: &Node, key: &str) -> bool {
     node.embedded && crate::custom::prune::is_typical(key)
 }
@@ -83,7 +83,7 @@ pub(super) enum Relation<'a> {
 }
 
 impl<'a> Place<'a> {
-    /// The kind of this place; without a schema the value decides.
+    /// Resolves the type. Without a schema, it is deduced from the value.
     pub fn atom(self, types: &'a TypeTable, value: Option<&Value>) -> Atom<'a> {
         match self {
             Place::Field(field) => match &field.shape {
@@ -173,7 +173,7 @@ fn of_object(node: &Node, meta: TypeId) -> Atom<'_> {
     Atom::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: Place::Deduced }
 }
 
-/// The place of a map's entry; `None` if the schema has no such field.
+/// The schema of a map's entry; `None` if there is no such field.
 pub(super) fn entry<'a>(fields: Fields<'a>, values: Place<'a>, key: &str) -> Option<Place<'a>> {
     match fields {
         Fields::None => Some(values),

@@ -1,4 +1,5 @@
-//! Owners of one object may speak of different versions of its kind: what a write changes is compared in the version of each.
+//! The managers of one object may use different API versions, so a write's changes are computed in each manager's
+//! version.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ impl<'a> Schema<'a> {
         Self { types, root: Root::Custom(custom, kind), versions: None }
     }
 
-    /// The place of whole objects.
+    /// The type of the whole object.
     pub(super) fn place(&self) -> Place<'a> {
         match self.root {
             Root::Type(id) => Place::Type(id),
@@ -116,13 +117,13 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    /// version: of both objects.
+    /// `version` is the API version of both objects.
     pub fn new(schema: Schema<'a>, version: &'a str, subresource: &'a str, old: &'a Value, new: &'a Value) -> Self {
         let own = change(schema, subresource, old, new);
         Self { schema, version, subresource, old, new, own, others: BTreeMap::new() }
     }
 
-    /// The part that an entry of managedFields covers.
+    /// Returns the change as a manager of this API version sees it.
     pub fn seen_by(&mut self, version: &str) -> &Change {
         let Some((schema, versions)) = self.schema.other(self.version, version) else { return &self.own };
         self.others.entry(version.into()).or_insert_with(|| {

@@ -351,8 +351,8 @@ pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &
     }
 }
 
-/// What remains of a field that stays but loses all its contents. Kubernetes leaves null, which built-in kinds decode as
-/// unset. In a custom object it then rejects that null, so the empty value stays instead.
+/// The value of a field whose contents were all removed. Kubernetes leaves null, which built-in kinds decode as unset.
+/// Validation would reject that null in a custom object, so it gets an empty value instead.
 fn emptied(place: Place<'_>, value: &Value) -> Value {
     match (place, value) {
         (Place::Node(..) | Place::Deduced, Value::Map(_)) => Value::Map(Map::default()),

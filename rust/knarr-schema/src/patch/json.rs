@@ -256,7 +256,7 @@ fn check_depth(path: &str, value: &Value) -> Result<(), Fault> {
     if value.nests_within(levels) { Ok(()) } else { Err(knarr_value::Error::TooDeep.to_string()) }
 }
 
-/// `path` is that of `key` in `parent`.
+/// Adds a value to `parent`. `path` is the full path of `key`.
 fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Fault> {
     check_depth(path, &value)?;
     insert(parent, key, value)

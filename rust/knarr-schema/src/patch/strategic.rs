@@ -16,7 +16,7 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_FROM: &str = "$deleteFromPrimitiveList";
 const SET_ORDER: &str = "$setElementOrder";
 
-/// How often a patch may merge lists or maps into the same item of a list. Each time takes as long as the item is large.
+/// The maximum number of merges into one list item. Each takes time proportional to the item's size.
 const MERGES_PER_ITEM_MAX: usize = 100;
 
 const BAD_PRIMITIVE_LIST: &str = "invalid patch format of primitive list";
@@ -396,7 +396,7 @@ fn merge_list(
     in_order(in_patch, server_only, &patch, &original, Some(by))
 }
 
-/// Elements that are directives: deletions are carried out, `replace` makes the patch the whole list.
+/// Applies the `$patch` directives in a list: `delete` removes an item, and `replace` replaces the whole list.
 fn special_elements(original: Vec<Value>, patch: Vec<Value>, by: &str) -> Done<(Vec<Value>, Vec<Value>)> {
     let mut gone = BTreeSet::new();
     let (mut plain, mut replace) = (Vec::with_capacity(patch.len()), false);
@@ -418,7 +418,7 @@ fn special_elements(original: Vec<Value>, patch: Vec<Value>, by: &str) -> Done<(
     Ok(if replace { (plain, Vec::new()) } else { (kept.collect(), plain) })
 }
 
-/// True for equal values, and if both are absent.
+/// A lookup key that is the same for equal values, and for absent ones.
 fn identity(value: Option<&Value>) -> Vec<u8> {
     let mut out = value.map_or("", go_name).as_bytes().to_vec();
     match value {
@@ -433,7 +433,7 @@ fn identity(value: Option<&Value>) -> Vec<u8> {
     out
 }
 
-/// The first positions of a list's items: by a key field, or as a whole.
+/// Maps each merge key, or each item of a scalar list, to its first position.
 #[derive(Default)]
 struct Places {
     first: BTreeMap<Vec<u8>, usize>,

@@ -1,5 +1,5 @@
-//! `altered`: applies rules to a value after some steps have changed it, for values that are not used as they were
-//! written. It is allowed only at the root of a group, to which `$` refers. Errors use paths in the changed value.
+//! `altered`: applies rules to a transformed copy of the value. It is allowed only at the root of a group, to which `$`
+//! refers. Errors use paths in the copy.
 
 use super::{Builder, Frame, Node, Scope};
 use crate::error::{CompileError, FieldError};

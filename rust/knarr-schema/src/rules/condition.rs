@@ -1,8 +1,8 @@
-//! The conditions of `when`, and places, which refer to other values in the object.
+//! The conditions of `when`, and references to other values in the object.
 //!
-//! A place is a dotted path from the current value. `$` starts at the root of the current group, `$$` at the root of
-//! its caller, and so on. The prefix `old:` refers to the old object. `.` is the value itself. A key with dots
-//! is written in brackets: `labels[example.com/a]`.
+//! A reference is a dotted path from the current value. `$` starts at the root of the current group, `$$` at the root
+//! of its caller, and so on. The prefix `old:` refers to the old object. `.` is the value itself. A key with dots is
+//! written in brackets: `labels[example.com/a]`.
 
 use super::at::Step;
 use super::immutable::same;
@@ -69,7 +69,7 @@ pub enum Condition {
     Entries(Place, usize),
     Less(Place, i64),
     Same(Place, Place),
-    /// The number here (0 if absent) is greater than that there.
+    /// The first number (0 if absent) is greater than the second.
     Over(Place, Place),
     Prefix(Place, Str),
     Suffix(Place, Str),

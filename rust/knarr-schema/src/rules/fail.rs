@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 pub struct Fail {
     reason: Reason,
     detail: Text,
-    /// A child of this place.
+    /// The child field that the error is reported on.
     report: Option<Str>,
     shown: Shown,
     /// Only if the value is set (an empty list or string is not).

@@ -16,7 +16,7 @@ pub struct FormatNode {
     at: Option<Str>,
     /// The name is a prefix that may end in a dash.
     prefix: bool,
-    /// Before every message.
+    /// A prefix for every message.
     before: String,
 }
 

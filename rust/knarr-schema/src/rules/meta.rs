@@ -29,7 +29,7 @@ pub enum Meta {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Finalizers {
-    /// One without a domain must be one of Kubernetes' own.
+    /// A finalizer without a domain must be one of Kubernetes' own.
     #[default]
     Standard,
     /// Any qualified name, as in custom kinds.

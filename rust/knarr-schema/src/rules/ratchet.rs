@@ -29,7 +29,7 @@ impl Ratchet {
         let frame = Frame::new(old, Some(old), scope.frame.parent);
         Scope { value: old, frame: &frame, ..*scope }.run(&self.0, &mut stored);
 
-        // An item may have moved within its list. Each stored error that is gone excuses one at another position.
+        // Items may have moved within a list, so also match old errors regardless of their index, each once.
         let found = errors.split_off(before);
         let current: BTreeSet<String> = found.iter().map(ToString::to_string).collect();
         let mut moved: BTreeMap<String, usize> = BTreeMap::new();

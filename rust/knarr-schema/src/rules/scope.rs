@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The value of absent fields.
 pub static NULL: Value = Value::Null;
 
-/// Where a node runs.
+/// The value that a rule is applied to, and its context.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
     /// Null if the field is absent.
@@ -36,7 +36,8 @@ impl<'a> Frame<'a> {
         Self { value, old, parent, names: RefCell::default() }
     }
 
-    /// The last item with this name in a list below the root. Each of thousands of containers may look for its volume.
+    /// Finds the last item with this name in a list. Long lists are indexed, because thousands of mounts may look up
+    /// volumes.
     pub fn named(&self, list: &'static [&'static str], name: &str) -> Option<&'a Value> {
         let items = self.value.path(list)?.as_list()?;
         if items.len() <= 16 {

@@ -43,7 +43,7 @@ impl From<&str> for Text {
 }
 
 impl Text {
-    /// The text for a value at a path.
+    /// Fills in the placeholders.
     pub fn about(&self, path: &Path<'_>, value: &Value) -> String {
         match &self.0[..] {
             [] => String::new(),

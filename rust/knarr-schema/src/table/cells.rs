@@ -23,7 +23,7 @@ pub fn at_path<'a>(row: &Row<'a>) -> Option<&'a Value> {
     row.path.split('.').filter(|p| !p.is_empty()).try_fold(row.object, |at, part| at.get(part))
 }
 
-/// `<none>` for no text.
+/// Returns the text, or `<none>` if it is empty.
 pub fn none_if_empty(text: String) -> Value {
     if text.is_empty() { "<none>".into() } else { text.into() }
 }

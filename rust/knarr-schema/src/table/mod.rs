@@ -57,7 +57,7 @@ impl std::fmt::Debug for Columns {
 }
 
 impl Columns {
-    /// Errors: there is no cell with this name.
+    /// Compiles the columns. Fails if one names an unknown cell function.
     pub fn build(
         docs: Vec<ColumnDoc>,
         find: impl Fn(&str, &str) -> Result<Cell, CompileError>,

@@ -29,7 +29,7 @@ fn stops(word: u64) -> u64 {
     control | zero(word ^ (ONES * b'"' as u64)) | zero(word ^ (ONES * b'\\' as u64))
 }
 
-/// How many slots are made at a time. Most documents need no more.
+/// The number of slots allocated at a time. Most documents need no more.
 const SLOTS: usize = 32;
 
 /// A value whose container is still open, with its key if that is an object.
@@ -82,8 +82,7 @@ impl Trail<'_> {
     }
 }
 
-/// One of 64 bits, by length and last byte. Keys with different marks differ, so most keys of an object need not be
-/// compared.
+/// A one-bit fingerprint from a key's length and last byte. It avoids most comparisons when looking for duplicates.
 #[inline]
 fn mark(key: &str) -> u64 {
     let last = key.as_bytes().last().copied().unwrap_or_default();
@@ -176,7 +175,6 @@ impl<'t> Reader<'t> {
         Box::new(Error::Json { message, offset: (self.at + 1).min(self.bytes.len()) })
     }
 
-    /// Takes the next slot into use.
     #[inline]
     fn slot(&mut self) -> usize {
         let at = self.used;

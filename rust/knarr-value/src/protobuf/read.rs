@@ -94,7 +94,7 @@ impl Decoder<'_> {
                 let Value::List(items) = slot else { return Ok(()) };
                 let number = matches!(**inner, Shape::Int32 | Shape::Int64 | Shape::Bool | Shape::Double);
                 if number && kind == wire::LENGTH {
-                    // Packed lists, which our peers do not write but may read.
+                    // Kubernetes never writes packed lists, but accepts them.
                     let each = if **inner == Shape::Double { wire::FIXED64 } else { wire::VARINT };
                     let mut packed = Reader::new(r.bytes(kind)?);
                     while !packed.is_empty() {
@@ -129,7 +129,7 @@ impl Decoder<'_> {
         Ok(match shape {
             Shape::Str => Value::Str(r.text(kind)?.into()),
             Shape::Int64 => Value::Int(r.integer(kind)?),
-            // As Go: the low 32 bits.
+            // Truncate to 32 bits, as Go does.
             Shape::Int32 => Value::Int(i64::from(r.integer(kind)? as i32)),
             Shape::Bool => Value::Bool(r.integer(kind)? != 0),
             Shape::Double => {

@@ -2,7 +2,7 @@
 
 use crate::Error;
 
-/// Where something begins. `line` counts from 1; `column` and `chars` count characters from 0.
+/// A source position. `line` counts from 1; `column` and `chars` count characters from 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     pub line: usize,
@@ -16,7 +16,7 @@ impl Mark {
     }
 }
 
-/// Stands for the end of the text, which cannot contain it.
+/// The end-of-text sentinel. Valid text cannot contain it.
 pub(super) const END: char = '\0';
 
 pub(super) fn is_blank(c: char) -> bool {

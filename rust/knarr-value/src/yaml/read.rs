@@ -126,7 +126,7 @@ impl Reader {
 
     /// Later entries replace earlier ones. As in go-yaml, but not in the specification, that holds for `<<` too.
     fn fill(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
-        // Replacing a merged key is what merging is for, so then the map cannot tell what is a duplicate.
+        // Overriding a merged key is not a duplicate, so with merges the map alone cannot detect duplicates.
         let merges = !map.is_empty() || entries.iter().any(|(key, _)| key.is_merge_key());
         let mut written = merges.then(HashSet::new);
         for (key_node, node) in entries {
@@ -206,7 +206,7 @@ fn binary(text: &str) -> Result<Value, String> {
     Ok(decoded.into())
 }
 
-/// The usual spelling of a float that JSON lacks.
+/// The canonical spelling of NaN or an infinity, if the text is one.
 fn not_finite(text: &str) -> Option<&'static str> {
     match text {
         ".nan" | ".NaN" | ".NAN" => Some(".nan"),

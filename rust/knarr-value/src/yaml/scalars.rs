@@ -6,9 +6,9 @@ use crate::{Error, Str};
 /// The line breaks between two pieces of a scalar.
 #[derive(Default)]
 struct Breaks {
-    /// The one that ends the last piece's line.
+    /// The break that ends the previous line of text.
     first: Option<char>,
-    /// Those of the empty lines after it.
+    /// The breaks of the empty lines that follow.
     empty_lines: String,
 }
 

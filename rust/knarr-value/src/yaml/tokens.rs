@@ -58,7 +58,7 @@ struct Candidate {
     /// How many tokens precede it.
     number: usize,
     mark: Mark,
-    /// It is in the column of a block collection, where nothing else can be.
+    /// The token is in the column of a block collection, so it must be a key.
     required: bool,
 }
 

@@ -45,7 +45,7 @@ impl Node {
     }
 }
 
-/// What may follow in the place of a node.
+/// The syntactic context of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Place {
     Flow,
@@ -118,7 +118,7 @@ impl<'t> Parser<'t> {
             Some(start) if ends_document(next) => Node::empty(start),
             _ => self.node(Place::Block, 0)?,
         };
-        // go-yaml stops here, and so drops what is indented less than the first line.
+        // go-yaml stops here, silently dropping lines that are indented less than the first.
         let (next, mark) = self.tokens.peek()?;
         if ends_document(next) { Ok(root) } else { Err(mark.error("did not find expected <document start>")) }
     }
@@ -150,7 +150,7 @@ impl<'t> Parser<'t> {
         };
         self.bytes += size_of::<Value>();
         let node = Node { line: start.line, tag, content };
-        // An inner anchor of the same name is the later one, and stays.
+        // A nested anchor with the same name comes later in the text, so it wins.
         if let Some(slot @ None) = anchor.and_then(|name| self.anchors.get_mut(name)) {
             *slot =
                 Some(Anchored { node: node.clone(), bytes: self.bytes - bytes_before, height: self.deepest - depth });

@@ -4,7 +4,7 @@ use super::read::resolve;
 use crate::Value;
 use std::cmp::Ordering;
 
-/// The emitter's best width.
+/// The preferred line width.
 const WIDTH: usize = 80;
 /// A longer key is written after `? `, because parsers look only a limited distance ahead for the colon.
 const SIMPLE_KEY_BYTES_MAX: usize = 128;
@@ -105,7 +105,7 @@ fn float(f: f64) -> String {
     }
 }
 
-/// The standard library's sorts panic if the order has cycles, and [`natural`] has some: `1a` < `2` < `12` < `1a`.
+/// The standard library's sorts panic on cyclic orders, and [`compare_keys`] has cycles: `1a` < `2` < `12` < `1a`.
 fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
     if items.len() < 2 {
         return;

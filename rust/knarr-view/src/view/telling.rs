@@ -14,8 +14,7 @@ use crate::subscription::{Mapping, Subscription, SubscriptionId};
 impl View {
     // ---- ownership ----
 
-    /// Starts recording whose ownership changes, beginning with all existing objects. slots: those whose changes
-    /// matter.
+    /// Starts recording changes of `slots` for the garbage collector. All existing objects count as changed.
     pub(crate) fn touch(&mut self, slots: [usize; 3]) {
         let objects = self.slab.iter().flatten().map(|record| record.uid.clone()).collect();
         self.touched = Some((slots, Touched { objects, left: BTreeSet::new() }));
@@ -39,9 +38,9 @@ impl View {
         }
     }
 
-    // ---- telling ----
+    // ---- subscriptions ----
 
-    /// slots None: report every change. Otherwise only changes of these fields (and created and deleted objects).
+    /// Subscribes to creations, deletions and changes of `fields`. None subscribes to every change.
     pub fn subscribe(&mut self, fields: Option<&[&str]>, mapping: Mapping) -> Result<SubscriptionId, Error> {
         let slots = match fields {
             None => None,
