@@ -11,7 +11,7 @@ use knarr_value::Value;
 
 use crate::attributes::{Attributes, Cluster};
 use crate::matching::Equivalent;
-use crate::seen::{NULL, Seen, authorize};
+use crate::variables::{NULL, Seen, authorize};
 
 /// The cost budget of all conditions per request, in CEL's units.
 const BUDGET: u64 = 2_500_000;

@@ -10,20 +10,20 @@
 
 pub mod attributes;
 pub mod conditions;
-pub mod configured;
+pub mod config;
 pub mod matching;
 pub mod policies;
 mod policy;
 pub mod references;
-mod seen;
 #[cfg(test)]
 mod testing;
 pub mod types;
+mod variables;
 pub mod webhook;
 
 pub use attributes::{Access, Attributes, Cluster, Kind, Operation, Resource, Verdict, names};
 pub use conditions::Conditions;
-pub use configured::Configured;
+pub use config::Configured;
 pub use matching::{Equivalent, Matching};
 pub use policies::{Checked, Policies};
 pub use webhook::{Admitted, Place, Refused, Target, Webhook};

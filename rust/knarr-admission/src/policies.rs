@@ -12,7 +12,7 @@ use knarr_value::{Value, quote, value};
 use crate::attributes::{Attributes, Cluster, Kind};
 use crate::matching::{GROUP, Matching, Unclear};
 use crate::policy::{Failure, Findings, Policy};
-use crate::seen::{NULL, Seen, namespace};
+use crate::variables::{NULL, Seen, namespace};
 
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";

@@ -10,7 +10,7 @@ use knarr_value::Value;
 use crate::attributes::{Attributes, Cluster, Kind};
 use crate::conditions::Conditions;
 use crate::matching::Matching;
-use crate::seen::{Seen, authorize};
+use crate::variables::{Seen, authorize};
 
 /// The cost budget of all validations per request, in CEL's units. Audit annotations have an equal one.
 const BUDGET: u64 = 10_000_000;
@@ -220,8 +220,8 @@ impl Validation {
 mod tests {
     use super::*;
     use crate::matching::Equivalent;
-    use crate::seen::NULL;
     use crate::testing::{Fixed, attributes, json};
+    use crate::variables::NULL;
 
     fn check(spec: &str) -> Findings {
         let policy = Policy::compile(&json(&format!(r#"{{"metadata":{{"name":"p"}},"spec":{spec}}}"#)));

@@ -9,7 +9,7 @@ use knarr_value::Value;
 use crate::attributes::{Access, Cluster, Kind};
 use crate::matching::GROUP;
 use crate::policy::kind_of;
-use crate::seen::NULL;
+use crate::variables::NULL;
 
 /// Returns an error if the user may not read the parameters of a policy or binding.
 pub fn refused(kind: &str, new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {

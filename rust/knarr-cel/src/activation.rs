@@ -4,9 +4,9 @@
 //! Source: apiserver `pkg/admission/plugin/cel/activation.go` and `composition.go`.
 
 use crate::admission::Environment;
-use crate::authority::{Access, Authority, Decision};
-use crate::host::Host;
-use crate::val::{Fault, Library, Result, Val};
+use crate::library::authz_values::{Access, Authority, Decision};
+use crate::runtime::host::Host;
+use crate::runtime::val::{Fault, Library, Result, Val};
 use crate::{Error, Expression, Outcome, Type};
 use knarr_value::{Value, quote};
 use std::cell::{Cell, RefCell};

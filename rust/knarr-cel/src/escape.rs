@@ -2,7 +2,7 @@
 
 use knarr_value::Str;
 
-use crate::parser::RESERVED;
+use crate::syntax::parser::RESERVED;
 
 /// Whether the name is a reserved word. Such fields can be written with or without underscores.
 pub fn is_reserved(name: &str) -> bool {

@@ -11,51 +11,28 @@
 
 pub mod activation;
 pub mod admission;
-mod asking;
-mod ast;
-mod authority;
-mod calls;
-mod check;
-mod equal;
+mod compiler;
 pub mod escape;
-mod estimate;
-mod eval;
-mod fault;
-mod formats;
-pub mod functions;
-mod host;
 pub mod interrupt;
-mod issues;
-mod lexer;
-mod lint;
-mod lists;
-mod macros;
-mod memory;
-mod names;
-mod net;
-mod numbers;
-mod parser;
-mod plan;
-mod price;
-mod printf;
+mod library;
+mod runtime;
 pub mod schema;
-mod semver;
-mod strings;
-mod types;
-mod unquote;
-pub mod url;
-pub mod val;
+mod syntax;
 
 use std::fmt;
 use std::sync::Arc;
 
 use knarr_value::Str;
 
-pub use authority::{Access, Decision};
-use host::Host;
+pub use compiler::types::{Struct, Type};
+use compiler::{check, estimate, lint, plan};
+pub use library::authz_values::{Access, Decision};
+pub use library::url;
+use runtime::host::Host;
+pub use runtime::val::{Fault, Result, Val};
+use runtime::{eval, host};
 use schema::Decl;
-pub use types::{Struct, Type};
-pub use val::{Fault, Result, Val};
+use syntax::{issues, parser};
 
 /// A variable and the type of its value.
 #[derive(Clone, Debug)]

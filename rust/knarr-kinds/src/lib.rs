@@ -19,14 +19,14 @@ mod api_service;
 mod autoscaler;
 mod certificate;
 mod claim;
+mod config_data;
 mod daemon_set;
-mod data;
 mod definition;
 mod devices;
 mod disruption_budget;
 mod endpoints;
 mod event;
-mod flow;
+mod flow_control;
 mod ingress;
 mod job;
 mod limit_range;
@@ -57,14 +57,14 @@ const FILES: &[&Natives] = &[
     &autoscaler::NATIVES,
     &certificate::NATIVES,
     &claim::NATIVES,
+    &config_data::NATIVES,
     &daemon_set::NATIVES,
-    &data::NATIVES,
     &definition::NATIVES,
     &devices::NATIVES,
     &disruption_budget::NATIVES,
     &endpoints::NATIVES,
     &event::NATIVES,
-    &flow::NATIVES,
+    &flow_control::NATIVES,
     &ingress::NATIVES,
     &job::NATIVES,
     &limit_range::NATIVES,

@@ -23,7 +23,6 @@ mod pool;
 mod record;
 pub mod scan;
 mod selector;
-mod subscription;
 mod view;
 
 pub use counts::Group;
@@ -33,8 +32,8 @@ pub use path::{Batch, Change, Draft, Kind, Page, Projection};
 pub use pool::{Atom, Labels, Owner, Pool};
 pub use record::{Record, Uid};
 pub use selector::Selector;
-pub use subscription::{Mapping, SubscriptionId};
 pub use view::View;
+pub use view::subscription::{Mapping, SubscriptionId};
 
 /// Errors in a declaration or in the bytes from a server.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashTable};
 
+use self::subscription::Subscription;
 use crate::Error;
 use crate::counts::{Counts, Group, controller};
 use crate::ownership::Touched;
@@ -17,9 +18,9 @@ use crate::path::{Batch, FIXED, Kind, LABELS, OWNERS, Projection};
 use crate::pool::{Atom, Labels, Owner, Pool};
 use crate::record::{Record, Uid};
 use crate::selector::Selector;
-use crate::subscription::Subscription;
 
-mod telling;
+mod notify;
+pub mod subscription;
 
 type Ids = BTreeSet<u32>;
 type Map<K, V> = HashMap<K, V, FixedState>;

@@ -3,7 +3,7 @@
     Watch(PODS, Pod, wakes=(ItsController("ReplicaSet"), SelectedBy(ReplicaSet, "spec.selector", orphans=True)))
 
 Keys are `namespace/name`, or `/name` for cluster-scoped objects. The core evaluates the mappings
-(rust/knarr-view/src/subscription.rs). Only the keys reach Python, each once, however many changes led to it.
+(rust/knarr-view/src/view/subscription.rs). Only the keys reach Python, each once, however many changes led to it.
 """
 
 from __future__ import annotations

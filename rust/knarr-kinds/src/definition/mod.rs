@@ -5,8 +5,8 @@
 mod conversion;
 mod defaults;
 mod openapi;
-mod parts;
 mod rules;
+mod spec;
 mod structural;
 
 use knarr_schema::behavior::{Behavior, Deletion, Going};
@@ -21,7 +21,7 @@ use serde::Deserialize;
 use crate::{behavior, list, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("definition", Rule::Plain(definition)), ("definitionNames", Rule::Plain(parts::names))],
+    rules: &[("definition", Rule::Plain(definition)), ("definitionNames", Rule::Plain(spec::names))],
     defaults: &[("definition", fill)],
     steps: &[("storedVersions", remember_stored)],
     behaviors: &[("definition", behavior::<Definitions>)],
@@ -92,10 +92,10 @@ fn definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group"));
     }
     let path = Path::ROOT.field("spec");
-    parts::spec(spec, &path, errors);
+    spec::spec(spec, &path, errors);
     conversion::check(spec, scope.old, &path.field("conversion"), errors);
     if let Some(old) = scope.old {
-        parts::unchanged(spec, old, &path, errors);
+        spec::unchanged(spec, old, &path, errors);
     }
     stored_versions(new, errors);
     approval(new, scope.old, errors);

@@ -5,10 +5,10 @@ mod cells;
 mod containers;
 mod defaults;
 mod ephemeral;
-mod gated;
+mod feature_gates;
 mod handlers;
 mod label_keys;
-mod life;
+mod lifecycle;
 mod profiles;
 mod references;
 mod resize;
@@ -100,7 +100,7 @@ pub const NATIVES: Natives = Natives {
         ("hostNetworkPorts", defaults::host_ports),
     ],
     steps: &[
-        ("gatedFields", gated::drop_fields),
+        ("gatedFields", feature_gates::drop_fields),
         ("labelKeys", label_keys::merge),
         ("appArmorFields", profiles::apparmor_from_annotations),
         ("podHugePages", defaults::pod_level_huge_pages),
@@ -118,6 +118,6 @@ pub const NATIVES: Natives = Natives {
         ("pod.readinessGates", cells::readiness_gates),
     ],
     plugins: &[("DefaultTolerationSeconds", plugin::<tolerations::DefaultTolerationSeconds>)],
-    behaviors: &[("pod", behavior::<life::Pods>)],
+    behaviors: &[("pod", behavior::<lifecycle::Pods>)],
     ..Natives::NONE
 };

@@ -39,7 +39,7 @@ pub fn update(pod: &mut Value, old: Option<&Value>) {
     }
     addresses(pod);
     if let Some(status) = pod.get_mut("status") {
-        super::gated::drop_status_fields(status);
+        super::feature_gates::drop_status_fields(status);
         keep_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
     }
 }

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use knarr_value::{Str, Value};
 
-use super::counterparts::Counterparts;
 use super::node::{Additional, Checks, Child, Kind, List, Node};
+use super::old_items::Counterparts;
 use crate::error::{FieldError, Reason, quote};
 
 /// Validation stops after this many bytes of errors. Each item of a long list may repeat a long part of the schema.

@@ -12,12 +12,12 @@
 
 pub mod check;
 pub mod conversion;
-mod counterparts;
 pub mod declared;
 mod formats;
 pub mod jsonpath;
 pub mod lists;
 pub mod node;
+mod old_items;
 pub mod prune;
 pub mod rules;
 

@@ -12,8 +12,8 @@ use knarr_cel::{Expression, Fault, Type, Val, Variable};
 use knarr_value::{Str, Value};
 
 use super::check::ERROR_BYTES_MAX;
-use super::counterparts::Counterparts;
 use super::declared::decl;
+use super::old_items::Counterparts;
 use crate::error::{FieldError, Reason};
 use crate::path::Path;
 

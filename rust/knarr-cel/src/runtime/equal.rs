@@ -1,7 +1,9 @@
 //! Equality, order and membership.
 
+use crate::runtime::val::{
+    Library, List, Map, Result, Val, compare_numbers, fault, hash_scalar, no_overload, same_scalar,
+};
 use crate::schema::{Kind, Merge};
-use crate::val::{Library, List, Map, Result, Val, compare_numbers, fault, hash_scalar, no_overload, same_scalar};
 use hashbrown::HashTable;
 use knarr_value::Str;
 use std::cmp::Ordering;

@@ -1,7 +1,7 @@
 //! `has`, `all`, `map` and the other macros: calls that are replaced by other expressions while parsing.
 
-use crate::ast::{ACCUMULATOR, Ast, Element, Fold, Form, Id, Literal, Node};
-use crate::issues::Issue;
+use crate::syntax::ast::{ACCUMULATOR, Ast, Element, Fold, Form, Id, Literal, Node};
+use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
 /// Expands a macro, or returns None for an ordinary call. All new nodes get the offset `at`, which is that of the

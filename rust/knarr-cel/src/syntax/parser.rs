@@ -3,10 +3,10 @@
 //! It recovers from syntax errors like ANTLR, which generates Kubernetes' parser: it deletes or inserts one token, or
 //! skips ahead. So it mostly reports the same errors with the same messages.
 
-use crate::ast::{Ast, Element, Entry, Id, Literal, Node};
-use crate::issues::Issue;
-use crate::lexer::{self, Kind, Token};
-use crate::{macros, unquote};
+use crate::syntax::ast::{Ast, Element, Entry, Id, Literal, Node};
+use crate::syntax::issues::Issue;
+use crate::syntax::lexer::{self, Kind, Token};
+use crate::syntax::{macros, unquote};
 
 /// The maximum length of an expression, in code points.
 const SOURCE_CHARS_MAX: usize = 100_000;

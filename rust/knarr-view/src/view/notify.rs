@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::View;
+use super::subscription::{Mapping, Subscription, SubscriptionId};
 use crate::Error;
 use crate::ownership::Touched;
 use crate::path::OWNERS;
 use crate::record::Record;
 use crate::scan::text_of;
 use crate::selector::Selector;
-use crate::subscription::{Mapping, Subscription, SubscriptionId};
 
 impl View {
     // ---- ownership ----

@@ -1,6 +1,6 @@
 //! IP addresses and networks, with the errors of Go's `net/netip`.
 
-use crate::val::{Fault, Library, Result, Val, fault, no_overload};
+use crate::runtime::val::{Fault, Library, Result, Val, fault, no_overload};
 use knarr_value::quote;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

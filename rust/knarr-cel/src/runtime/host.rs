@@ -1,7 +1,7 @@
 //! Callbacks through which an expression reads `variables` and calls the authorizer.
 
-use crate::authority::{Access, Decision};
-use crate::val::{Result, Val};
+use crate::library::authz_values::{Access, Decision};
+use crate::runtime::val::{Result, Val};
 
 pub trait Host<'a> {
     /// The value of `variables.NAME`. None: there is no such variable.

@@ -1,8 +1,8 @@
 //! Arithmetic, and conversions between types: `a + b`, `int(x)`, `string(x)`.
 
-use crate::equal;
-use crate::formats;
-use crate::val::{Fault, Library, Result, Text, Time, Val, fault, no_overload};
+use crate::library::formats;
+use crate::runtime::equal;
+use crate::runtime::val::{Fault, Library, Result, Text, Time, Val, fault, no_overload};
 use knarr_value::time::Timestamp;
 use std::sync::Arc;
 
@@ -167,8 +167,8 @@ pub fn string(value: &Val<'_>) -> Result<Option<Arc<str>>> {
         Val::Time(t) => formats::rfc3339(t).into(),
         Val::Bool(_) | Val::Int(_) | Val::Uint(_) | Val::Double(_) => value.to_string().into(),
         Val::Library(library) => match &**library {
-            Library::Ip(ip) => crate::net::show(ip).into(),
-            Library::Cidr(ip, bits) => format!("{}/{bits}", crate::net::show(ip)).into(),
+            Library::Ip(ip) => crate::library::net::show(ip).into(),
+            Library::Cidr(ip, bits) => format!("{}/{bits}", crate::library::net::show(ip)).into(),
             _ => return Ok(None),
         },
         _ => return Ok(None),

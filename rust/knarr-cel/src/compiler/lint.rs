@@ -1,12 +1,12 @@
 //! Finds well-typed expressions that always fail, such as `duration('x')`, `matches('(')` or `'%d'.format(['a'])`. It
 //! also rejects literals with mixed element types, which the checker accepts if one type is dynamic.
 
-use crate::ast::{Ast, Element, Id, Literal, Node};
-use crate::check::Checked;
-use crate::issues::Issue;
-use crate::plan;
-use crate::printf::{self, Clause};
-use crate::types::Type;
+use crate::compiler::check::Checked;
+use crate::compiler::plan;
+use crate::compiler::types::Type;
+use crate::library::printf::{self, Clause};
+use crate::syntax::ast::{Ast, Element, Id, Literal, Node};
+use crate::syntax::issues::Issue;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 
 struct Linter<'a> {
@@ -128,7 +128,7 @@ impl Linter<'_> {
 /// Whether the first argument, a constant, is one that the function accepts.
 fn fits(function: &str, literal: &Literal) -> bool {
     match (function, literal) {
-        ("duration" | "timestamp", _) => crate::numbers::convert(function, &plan::constant(literal)).is_ok(),
+        ("duration" | "timestamp", _) => crate::library::numbers::convert(function, &plan::constant(literal)).is_ok(),
         ("matches", Literal::Str(pattern)) => compile(pattern, COMPILED_BYTES_MAX).is_ok(),
         _ => true,
     }

@@ -28,7 +28,7 @@ pub fn validate(format: &str, text: &str) -> Vec<String> {
         return check(&masked);
     }
     let wrong = match format {
-        "uri" => crate::url::parse(text).err(),
+        "uri" => crate::library::url::parse(text).err(),
         "uuid" => (!is_uuid(text)).then(|| "does not match the UUID format".to_owned()),
         "byte" => (!is_base64(text)).then(|| "invalid base64".to_owned()),
         "date" => (!is_date(text)).then(|| "invalid date".to_owned()),

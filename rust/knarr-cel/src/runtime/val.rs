@@ -1,11 +1,11 @@
 //! Run-time values. Lists, maps and strings borrow from the JSON without copying, and get their types from a [`Decl`]
 //! on access.
 
-pub use crate::fault::{Fault, Result, fault, no_overload};
-use crate::formats;
-pub use crate::formats::Time;
+use crate::compiler::types::Type;
+use crate::library::formats;
+pub use crate::library::formats::Time;
+pub use crate::runtime::error::{Fault, Result, fault, no_overload};
 use crate::schema::{DYNAMIC, Decl, Kind, Merge};
-use crate::types::Type;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use knarr_value::{Map as JsonMap, Quantity, Value};
@@ -60,12 +60,12 @@ impl std::ops::Deref for Text<'_> {
 pub enum Library {
     Ip(IpAddr),
     Cidr(IpAddr, u8),
-    Url(crate::url::Url),
+    Url(crate::library::url::Url),
     /// A quantity, and whether Kubernetes treats it as an integer (it does not for `1000m`).
     Quantity(Quantity, bool),
-    Semver(crate::semver::Semver),
+    Semver(crate::library::semver::Semver),
     Format(&'static str),
-    Authority(crate::authority::Authority),
+    Authority(crate::library::authz_values::Authority),
 }
 
 impl<'a> Val<'a> {

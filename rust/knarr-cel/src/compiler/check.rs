@@ -1,9 +1,9 @@
 //! The type checker. It assigns a type to every node and overloads to every call, and reports mismatches.
 
-use crate::ast::{Ast, Fold, Id, Literal, Node};
-use crate::functions::{self, Overload};
-use crate::issues::Issue;
-use crate::types::{Known, Param, Type, most_general};
+use crate::compiler::types::{Known, Param, Type, most_general};
+use crate::library::signatures::{self, Overload};
+use crate::syntax::ast::{Ast, Fold, Id, Literal, Node};
+use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
 /// The types and overloads of all nodes.
@@ -137,7 +137,7 @@ impl Checker<'_> {
             self.ast.replace(id, Node::Ident(name));
             return Some(t);
         }
-        let named = functions::type_by_name(plain)?;
+        let named = signatures::type_by_name(plain)?;
         self.ast.replace(id, Node::TypeName(plain.into()));
         Some(Type::Type(Some(named.into())))
     }
@@ -145,7 +145,7 @@ impl Checker<'_> {
     fn select(&mut self, id: Id, operand: Id, field: &str, test: bool) -> Type {
         if !test
             && let Some(name) = self.ast.qualified_name(id)
-            && (functions::type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
+            && (signatures::type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
             && let Some(t) = self.ident(id, &name)
         {
             return t;
@@ -209,7 +209,7 @@ impl Checker<'_> {
         }
         let plain = function.strip_prefix('.').unwrap_or(function);
         let Some(target) = target else {
-            return match functions::find(plain) {
+            return match signatures::find(plain) {
                 Some(overloads) => self.resolve(id, plain, overloads, None, args),
                 None => self.undeclared(id, function),
             };
@@ -217,14 +217,14 @@ impl Checker<'_> {
         // `sets.contains(a, b)` is a function with a dot in its name, not a method of `sets`.
         if let Some(prefix) = self.ast.qualified_name(target) {
             let name = format!("{}.{function}", prefix.strip_prefix('.').unwrap_or(&prefix));
-            if let Some(overloads) = functions::find(&name) {
+            if let Some(overloads) = signatures::find(&name) {
                 let call = Node::Call { function: name.as_str().into(), target: None, args: args.to_vec() };
                 self.ast.replace(id, call);
                 return self.resolve(id, &name, overloads, None, args);
             }
         }
         self.check(target);
-        match functions::find(function) {
+        match signatures::find(function) {
             Some(overloads) => self.resolve(id, function, overloads, Some(target), args),
             None => self.undeclared(id, function),
         }

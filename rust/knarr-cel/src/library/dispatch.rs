@@ -1,8 +1,8 @@
 //! Maps function names to their implementations.
 
-use crate::semver::Semver;
-use crate::val::{Fault, Library, List, Map, OwnMap, Result, Text, Val, fault, no_overload};
-use crate::{asking, formats, lists, names, net, numbers, printf, strings, url};
+use crate::library::semver::Semver;
+use crate::library::{authz, formats, lists, named_formats, net, numbers, printf, strings, url};
+use crate::runtime::val::{Fault, Library, List, Map, OwnMap, Result, Text, Val, fault, no_overload};
 use knarr_value::Quantity;
 
 /// Calls a function with its name and all arguments, the target first.
@@ -51,7 +51,7 @@ pub fn find(name: &str) -> Function {
         },
         "validate" => validate,
         "path" | "group" | "serviceAccount" | "resource" | "subresource" | "namespace" | "name" | "fieldSelector"
-        | "labelSelector" | "errored" | "error" | "allowed" | "reason" => asking::call,
+        | "labelSelector" | "errored" | "error" | "allowed" | "reason" => authz::call,
         name if name.starts_with("format.") => format,
         _ => strings::call,
     }
@@ -201,7 +201,7 @@ fn amount<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 }
 
 fn format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let find = |name: &str| names::FORMATS.iter().find(|(n, _)| *n == name);
+    let find = |name: &str| named_formats::FORMATS.iter().find(|(n, _)| *n == name);
     let value = |name: &'static str| Val::library(Library::Format(name));
     match args {
         [Val::Str(wanted)] => Ok(Val::Optional(find(wanted).map(|(name, _)| value(name).into()))),
@@ -212,7 +212,7 @@ fn format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 fn validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let [Val::Library(library), Val::Str(text)] = args else { return no_overload() };
     let Library::Format(name) = &**library else { return no_overload() };
-    let wrong = names::validate(name, text);
+    let wrong = named_formats::validate(name, text);
     if wrong.is_empty() {
         return Ok(Val::Optional(None));
     }

@@ -4,7 +4,7 @@
 //! variables, and Kubernetes' own: lists, regular expressions, URLs, quantities, IP addresses, CIDRs, semantic versions and
 //! named formats, and authorization (only policies have a variable for it).
 
-use crate::types::{Param, Type};
+use crate::compiler::types::{Param, Type};
 use hashbrown::HashMap;
 use std::sync::{Arc, LazyLock};
 

@@ -1,6 +1,6 @@
 //! The lexer. Its error messages are those of ANTLR, which generates Kubernetes' parser.
 
-use crate::issues::Issue;
+use crate::syntax::issues::Issue;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

@@ -1,7 +1,7 @@
 //! The syntax tree, stored in an arena. Each node has a source offset for errors. `optMap` and `optFlatMap` use their
 //! target twice; both uses share one node, so that chains of them stay small.
 
-use crate::issues::Issue;
+use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
 /// A node's index in its [`Ast`].

@@ -1,8 +1,8 @@
 //! String formatting: `'%s has %d'.format([a, b])`.
 
-use crate::memory::{TEXT_BYTES_MAX, check_text};
-use crate::numbers;
-use crate::val::{Result, Val, fault, go_float};
+use crate::library::numbers;
+use crate::runtime::memory::{TEXT_BYTES_MAX, check_text};
+use crate::runtime::val::{Result, Val, fault, go_float};
 
 /// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -2,14 +2,15 @@
 //!
 //! An error is a value that most operators pass on. `&&`, `||`, `all` and `exists` ignore it if the other operands decide.
 
-use crate::authority::Authority;
-use crate::functions::{Overload, Price};
-use crate::host::Host;
-use crate::memory::Memory;
-use crate::plan::{Loop, LoopKind, Op};
-use crate::price::price;
-use crate::val::{Fault, Library, OwnMap, Result, Val, fault, no_overload};
-use crate::{asking, calls, equal, lists, numbers};
+use crate::compiler::plan::{Loop, LoopKind, Op};
+use crate::library::authz_values::Authority;
+use crate::library::signatures::{Overload, Price};
+use crate::library::{authz, dispatch, lists, numbers};
+use crate::runtime::cost::price;
+use crate::runtime::equal;
+use crate::runtime::host::Host;
+use crate::runtime::memory::Memory;
+use crate::runtime::val::{Fault, Library, OwnMap, Result, Val, fault, no_overload};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use knarr_value::pattern::compile;
@@ -108,7 +109,7 @@ impl<'a, 'h> Run<'a, 'h> {
                     value => self.select(&value, field),
                 };
                 self.pay(1)?;
-                found?.map_or_else(|| calls::missing(field), Ok)
+                found?.map_or_else(|| dispatch::missing(field), Ok)
             }
             Op::Has(of, field) => {
                 let value = self.branch(of)?;
@@ -203,7 +204,7 @@ impl<'a, 'h> Run<'a, 'h> {
                 self.binary(sides, Price::Authorize, |values| {
                     check("check", guard, values)?;
                     let [target, verb] = values;
-                    let (access, verb) = asking::question(target, verb)?;
+                    let (access, verb) = authz::question(target, verb)?;
                     Ok(Val::library(Library::Authority(Authority::Decision(host.authorize(access, verb)))))
                 })
             }
@@ -295,7 +296,7 @@ impl<'a, 'h> Run<'a, 'h> {
     fn select(&self, of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
         match of {
             Val::Variables => self.host.variable(field).transpose(),
-            of => calls::select(of, field),
+            of => dispatch::select(of, field),
         }
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Source: apiserver `pkg/cel/library/authz.go`.
 
-use crate::authority::{Access, Authority};
-use crate::val::{Library, Result, Val, fault, no_overload};
+use crate::library::authz_values::{Access, Authority};
+use crate::runtime::val::{Library, Result, Val, fault, no_overload};
 use knarr_value::formats;
 
 fn of<'v>(value: &'v Val<'_>) -> Result<&'v Authority> {

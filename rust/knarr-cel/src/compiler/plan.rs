@@ -1,12 +1,13 @@
 //! Turns the checked tree into an executable plan: resolves variables to slots, folds constants, and compiles regular
 //! expressions.
 
-use crate::ast::{Ast, Fold, Form, Id, Literal, Node};
-use crate::calls::{self, Function};
-use crate::check::Checked;
-use crate::functions::{Overload, Price};
-use crate::val::{OwnMap, Text, Val};
-use crate::{numbers, price};
+use crate::compiler::check::Checked;
+use crate::library::dispatch::{self, Function};
+use crate::library::numbers;
+use crate::library::signatures::{Overload, Price};
+use crate::runtime::cost;
+use crate::runtime::val::{OwnMap, Text, Val};
+use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
 use knarr_value::Str;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 use regex::Regex;
@@ -92,7 +93,7 @@ pub enum Op {
 pub type Guard = Vec<&'static Overload>;
 
 /// An arithmetic operator.
-pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::val::Result<Val<'a>>;
+pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::runtime::val::Result<Val<'a>>;
 
 #[derive(Debug)]
 pub struct Loop {
@@ -140,7 +141,7 @@ impl Planner<'_> {
             // The caller stops if there are issues.
             Node::Wrong | Node::Message(_) => return Err("the expression has errors".to_owned()),
             Node::Literal(literal) => Op::Constant(constant(literal)),
-            Node::TypeName(name) => Op::Constant(calls::type_value(name)),
+            Node::TypeName(name) => Op::Constant(dispatch::type_value(name)),
             Node::Ident(name) => {
                 let place = self.variables.iter().rposition(|v| v == name);
                 Op::Variable(place.ok_or_else(|| format!("no such attribute(s): {name}"))?)
@@ -190,7 +191,7 @@ impl Planner<'_> {
     }
 
     fn call(&mut self, id: Id, function: &str, args: &[Id]) -> Planned {
-        let price = price::of(self.checked.overloads(id));
+        let price = cost::of(self.checked.overloads(id));
         Ok(match function {
             "_&&_" => Op::And(self.all(args)?),
             "_||_" => Op::Or(self.all(args)?),
@@ -223,7 +224,7 @@ impl Planner<'_> {
                     Op::Constant(Val::List(list)) if price == Price::InList && list.is_empty() => {
                         Op::Constant(Val::Bool(false))
                     }
-                    Op::Constant(Val::List(list)) if price == Price::InList => match calls::constant_set(list) {
+                    Op::Constant(Val::List(list)) if price == Price::InList => match dispatch::constant_set(list) {
                         Some(set) => Op::InSet(Box::new(sides.0), set),
                         None => Op::In { sides, price },
                     },
@@ -253,8 +254,8 @@ impl Planner<'_> {
     }
 
     fn named(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
-        let price = price::of(self.checked.overloads(id));
-        Op::Call { name: function.into(), function: calls::find(function), args, price, guard: self.guard(id, ids) }
+        let price = cost::of(self.checked.overloads(id));
+        Op::Call { name: function.into(), function: dispatch::find(function), args, price, guard: self.guard(id, ids) }
     }
 
     fn guard(&self, id: Id, args: &[Id]) -> Guard {

@@ -1,7 +1,7 @@
 //! Limits the size of the values that an evaluation creates. Kubernetes' costs do not bound it: `x + x` doubles a list
 //! for one unit, and `replace()` is charged by the length of its input.
 
-use crate::val::{Fault, List, Map, Result, Text, Val};
+use crate::runtime::val::{Fault, List, Map, Result, Text, Val};
 
 /// The maximum size of a string that a function creates. Concatenating this much exceeds the cost limit anyway.
 pub const TEXT_BYTES_MAX: usize = 10 << 20;

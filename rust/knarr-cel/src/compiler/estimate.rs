@@ -1,11 +1,11 @@
 //! Estimates the worst-case cost of an expression from the size limits of its data. Kubernetes rejects rules by this
 //! number, so the estimate follows it exactly, quirks included.
 
-use crate::ast::{Ast, Fold, Form, Id, Literal, Node};
-use crate::check::Checked;
-use crate::functions::Price;
+use crate::compiler::check::Checked;
+use crate::compiler::types::Type;
+use crate::library::signatures::Price;
 use crate::schema::{Decl, Kind};
-use crate::types::Type;
+use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
 use knarr_value::Str;
 
 const READ: f64 = 0.1;

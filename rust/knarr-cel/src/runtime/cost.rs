@@ -1,8 +1,8 @@
 //! Computes the cost of a call from its arguments, by Kubernetes' rules. One unit takes about 50 ns in Kubernetes.
 
-use crate::functions::{Overload, Price};
-use crate::names::FORMATS;
-use crate::val::{Library, Val};
+use crate::library::named_formats::FORMATS;
+use crate::library::signatures::{Overload, Price};
+use crate::runtime::val::{Library, Val};
 
 /// The cost of reading one character.
 const READ: f64 = 0.1;

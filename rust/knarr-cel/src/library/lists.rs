@@ -1,7 +1,8 @@
 //! Functions of lists, maps and optional values.
 
-use crate::val::{List, OwnMap, Result, Val, fault, no_overload};
-use crate::{equal, numbers};
+use crate::library::numbers;
+use crate::runtime::equal;
+use crate::runtime::val::{List, OwnMap, Result, Val, fault, no_overload};
 use std::cmp::Ordering;
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {

@@ -1,6 +1,6 @@
 //! Parses and prints times, dates, durations and base64.
 
-use crate::fault::{Fault, Result, fault};
+use crate::runtime::error::{Fault, Result, fault};
 use knarr_value::time::Timestamp;
 
 /// A time and the offset with which it is written, in seconds.

@@ -1,7 +1,7 @@
 //! Functions of strings. Positions are counted in characters.
 
-use crate::memory::check_text;
-use crate::val::{List, Result, Val, fault, no_overload};
+use crate::runtime::memory::check_text;
+use crate::runtime::val::{List, Result, Val, fault, no_overload};
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Str(s)) = args.first() else {
