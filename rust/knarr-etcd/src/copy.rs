@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 
 use crate::api::request_op::Request;
 use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::calls::{Calls, Failure};
+use crate::client::{Calls, Failure};
 use crate::connect::{ConnectError, Options};
-use crate::enter::{failed, inspect, marker};
 use crate::feed::record;
 use crate::layout::{Layout, Place};
 use crate::pages::Pages;
+use crate::preflight::{failed, inspect, marker};
 use crate::store::Worker;
 use crate::txn::{OPS_MAX, revision_of};
 

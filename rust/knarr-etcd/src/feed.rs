@@ -17,11 +17,11 @@ use crate::api::watch_request::RequestUnion;
 use crate::api::{
     Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use crate::calls::{Calls, Failure, led};
+use crate::client::{Calls, Failure, led};
 use crate::layout::Place;
 use crate::pages::Pages;
+use crate::read_lease::Gate;
 use crate::shared::Shared;
-use crate::sole::Gate;
 use crate::txn::revision_of;
 
 /// How many revisions before the current one are read as history, so that clients continue their watches after a restart.

@@ -3,7 +3,7 @@
 //! ```text
 //!   /knarr/cluster                       the id of the cluster that uses the prefix, and its feature level
 //!   /knarr/leader                        the name of the leading master; its creation revision is the term
-//!   /knarr/sole                          the name of the master that reads without asking etcd (see `sole.rs`)
+//!   /knarr/sole                          the name of the master that reads without asking etcd (see `read_lease.rs`)
 //!   /knarr/masters/NAME                  the address of a running master, and its feature level
 //!   /knarr/objects/core/pods/default/a   a key of the key space `Cluster`
 //!   /knarr/etcd/KEY                      a key of the key space `Etcd`

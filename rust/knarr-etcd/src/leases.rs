@@ -11,7 +11,7 @@ use crate::api::lease_client::LeaseClient;
 use crate::api::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
-use crate::calls::Failure;
+use crate::client::Failure;
 use crate::layout::Place;
 use crate::shared::Shared;
 

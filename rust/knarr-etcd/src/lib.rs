@@ -9,34 +9,34 @@
 //!
 //! Knows: the etcd v3 API, its errors and limits. Does not know: what the keys and values mean. Start reading at
 //! [`EtcdStore`]. `layout.rs` shows the keys in etcd, `feed.rs` how the state in memory is kept up to date, `txn.rs` how
-//! a transaction is translated, `lead.rs` how the masters agree on a leader, and `sole.rs` when a read need not ask etcd.
+//! a transaction is translated, `election.rs` how the masters agree on a leader, and `read_lease.rs` when a read need not ask etcd.
 
 /// Generated from proto/etcd.proto, for the crates `prost` and `tonic_prost`.
 #[allow(clippy::all, missing_docs, rust_2018_idioms)]
 mod api {
     tonic::include_proto!("etcdserverpb");
 }
-mod calls;
+mod client;
 mod connect;
 mod copy;
-mod enter;
+mod election;
 mod feed;
+mod key_locks;
 mod layout;
-mod lead;
 mod leases;
+mod maintenance;
 mod members;
 mod pages;
+mod preflight;
 mod progress;
+mod read_lease;
 mod shared;
-mod sole;
 mod store;
 mod tls;
-mod turns;
 mod txn;
-mod upkeep;
 
 pub use connect::{ConnectError, Options, TlsFiles};
 pub use copy::{Copied, CopyError, copy, difference};
-pub use lead::Master;
+pub use election::Master;
 pub use members::Member;
 pub use store::{EtcdStore, Stats};

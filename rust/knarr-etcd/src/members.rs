@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 
 use crate::api::StatusRequest;
 use crate::api::maintenance_client::MaintenanceClient;
-use crate::calls::{Calls, is_denied, led};
+use crate::client::{Calls, is_denied, led};
 
 /// A member that needs longer is reported as not responding.
 const ANSWER: Duration = Duration::from_secs(1);

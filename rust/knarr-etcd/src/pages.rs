@@ -8,7 +8,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::api::{RangeRequest, RangeResponse};
-use crate::calls::{Calls, Failure, kv, led};
+use crate::client::{Calls, Failure, kv, led};
 
 /// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
 const KEYS_MAX: i64 = 5_000;

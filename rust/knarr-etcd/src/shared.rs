@@ -12,13 +12,13 @@ use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::api::RangeRequest;
-use crate::calls::Calls;
+use crate::client::Calls;
 use crate::connect::Options;
-use crate::enter::read_marker;
+use crate::election::Group;
+use crate::key_locks::Turns;
 use crate::layout::{Layout, Place};
-use crate::lead::Group;
+use crate::preflight::read_marker;
 use crate::progress::Progress;
-use crate::turns::Turns;
 use crate::txn::revision_of;
 
 /// How long a read waits for etcd. After 4 s, the server would give up.

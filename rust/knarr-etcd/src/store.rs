@@ -13,12 +13,12 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::calls::Calls;
+use crate::client::Calls;
 use crate::connect::{ConnectError, Options};
-use crate::enter::{claim, failed, inspect};
+use crate::election::Master;
 use crate::layout::Layout;
-use crate::lead::Master;
 use crate::members::{self, Member};
+use crate::preflight::{claim, failed, inspect};
 use crate::shared::Shared;
 use crate::txn::transact;
 

@@ -22,7 +22,7 @@ use crate::api::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::response_op::Response;
 use crate::api::{self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
-use crate::calls::Failure;
+use crate::client::Failure;
 use crate::feed::record;
 use crate::layout::{Layout, Place};
 use crate::shared::Shared;

@@ -7,27 +7,26 @@
 //! ```text
 //!   Nodes      nodes.rs    registers nodes, renews their Leases evenly over the interval, makes some fail
 //!     |-- pods.rs          acts as the kubelet for the pods of one node
-//!     `-- hold.rs          a watch that is kept open and resumed; its events are discarded
-//!   Volley     volley.rs   requests from one template at a given rate, each measured from the moment it is sent
+//!     `-- watch.rs          a watch that is kept open and resumed; its events are discarded
+//!   Volley     requests.rs   requests from one template at a given rate, each measured from the moment it is sent
 //!   Watches    watches.rs  many watches, opened at a given rate
-//!   Track      track.rs    one list and watch of a run's objects: which are ready, bound, gone
+//!   Track      tracker.rs    one list and watch of a run's objects: which are ready, bound, gone
 //! ```
 //!
 //! Start reading at `nodes.rs`.
 
-mod hold;
 mod nodes;
-mod pods;
+mod requests;
 mod sample;
 mod template;
-mod track;
-mod volley;
+mod tracker;
+mod watch;
 mod watches;
 
-pub use hold::Figures;
 pub use nodes::{Nodes, Plan};
+pub use requests::{Shots, Volley};
 pub use sample::{Failure, Sample};
 pub use template::Template;
-pub use track::{Start, Track, Until};
-pub use volley::{Shots, Volley};
+pub use tracker::{Start, Track, Until};
+pub use watch::Figures;
 pub use watches::Watches;

@@ -8,8 +8,8 @@ use knarr_client::Client;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
-use crate::hold::{Figures, Nobody, Watch};
 use crate::sample::Sample;
+use crate::watch::{Figures, Nobody, Watch};
 
 /// Maximum number of watches that are opened at the same time.
 const TOGETHER: usize = 256;

@@ -1,7 +1,7 @@
 //! The scheduler for any Kubernetes API server, over HTTP.
 //!
 //! Knows: which requests carry out the scheduler's writes, and how to follow all objects that it reads. Does not know:
-//! how to choose a node (`knarr-scheduler`), when to write what (`knarr-io/src/scheduler.rs`), or how requests are retried
+//! how to choose a node (`knarr-scheduler`), when to write what (`knarr-io/src/scheduler/`), or how requests are retried
 //! (`knarr-client`).
 //!
 //! ```text

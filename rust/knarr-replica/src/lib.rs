@@ -7,10 +7,10 @@
 
 mod proposals;
 mod reads;
-mod refound;
+mod recovery;
 mod replica;
 
-pub use refound::{found, recover};
+pub use recovery::{found, recover};
 pub use replica::{Fatal, MemberStatus, OpenError, Options, Output, Replica};
 
 /// The highest feature level that this build understands. What is written to the log or a snapshot in a new way waits until all

@@ -11,7 +11,7 @@ mod member;
 mod memory;
 mod mirror;
 mod quota;
-mod skip;
+mod revision_bump;
 mod snapshot;
 mod space;
 mod types;

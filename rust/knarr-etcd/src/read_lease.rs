@@ -26,7 +26,7 @@ use knarr_store::StoreError;
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
-use crate::lead::Group;
+use crate::election::Group;
 use crate::shared::Shared;
 
 #[cfg(test)]

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RequestOp, TxnRequest};
-use crate::calls::Failure;
-use crate::enter::marker;
+use crate::client::Failure;
+use crate::preflight::marker;
 use crate::shared::Shared;
 
 const CHECK: Duration = Duration::from_secs(1);

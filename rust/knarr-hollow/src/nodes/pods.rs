@@ -17,9 +17,9 @@ use knarr_client::Call;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::hold::Listener;
-use crate::nodes::{Fleet, Node};
+use super::{Fleet, Node};
 use crate::sample::{Failure, call, send};
+use crate::watch::Listener;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between attempts of a write that no later change of the pod would trigger again.

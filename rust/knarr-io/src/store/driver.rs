@@ -19,8 +19,8 @@ use knarr_store::{Answer, Bounds, Command, KeySpace, Lessor, Machine, Pin, Stand
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::condvar::Condvar;
 use crate::members::{Input, Members};
+use crate::system::condvar::Condvar;
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
 

@@ -9,10 +9,10 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, Rng, Term};
 use knarr_raft::{Identity, Snapshot};
 use knarr_store::Machine;
 
-use crate::disk::DirectoryDisk;
-use crate::driver::write_snapshot;
-use crate::rng::SystemRng;
+use crate::store::driver::write_snapshot;
 use crate::store::{LocalStore, OpenError};
+use crate::system::disk::DirectoryDisk;
+use crate::system::rng::SystemRng;
 
 /// The name of the saved file while a store is created from it.
 const SAVED: &str = "saved.tmp";

@@ -1,5 +1,10 @@
 //! A member's store in a directory, either alone or as part of a group.
 
+pub mod backup;
+mod driver;
+pub mod membership;
+mod purge;
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +22,11 @@ use knarr_store::{
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::clock::SystemClock;
-use crate::disk::DirectoryDisk;
-use crate::driver::{Driver, Group, Maintenance, Proposal, Queue, Reply, Shared};
 use crate::members::{self, Members};
-use crate::rng::SystemRng;
+use crate::store::driver::{Driver, Group, Maintenance, Proposal, Queue, Reply, Shared};
+use crate::system::clock::SystemClock;
+use crate::system::disk::DirectoryDisk;
+use crate::system::rng::SystemRng;
 
 /// Options for opening a store. The default is for servers; tests use other values to make rare events common.
 #[derive(Clone, Debug)]

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::{Cluster, Each, SchedulerOptions, SchedulerThread, Setup, Write, binding};
-use crate::condvar::Condvar;
+use crate::system::condvar::Condvar;
 
 /// Objects read from the store at once at the start.
 const PAGE: usize = 1000;

@@ -11,7 +11,7 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::maintenance_client::MaintenanceClient;
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
-use crate::calls::{Calls, Failure, is_denied};
+use crate::client::{Calls, Failure, is_denied};
 use crate::connect::{ConnectError, Options, innermost};
 use crate::layout::Layout;
 

@@ -4,13 +4,13 @@
 //!   Cluster --load, take--> Scheduler --> bindings, status patches, Events --bind, write--> Cluster
 //! ```
 //!
-//! A [`Cluster`] is the API server in the same process (`inside.rs`) or any other one, over HTTP (the crate
+//! A [`Cluster`] is the API server in the same process (`local.rs`) or any other one, over HTTP (the crate
 //! `knarr-remote`). It keeps only the newest change of each object until the thread takes it, so the number of objects
 //! limits the queue. The thread sleeps while there is nothing to schedule.
 //!
 //! A scheduler that does not lead follows all changes, so that it can take over at once.
 
-mod inside;
+mod local;
 mod metrics;
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Map, Str, Value};
 use tokio::runtime::Handle;
 
-pub use inside::{Bind, MissingKind, Wiring};
+pub use local::{Bind, MissingKind, Wiring};
 pub use metrics::Metrics;
 use metrics::Recorder;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use knarr_base::{Instant, Revision, Rng, SeededRng};
 
 use super::{CERTAIN, Gate, Step};
-use crate::lead::Group;
+use crate::election::Group;
 
 const MASTERS: usize = 3;
 const TTL_MS: u64 = 3_000;

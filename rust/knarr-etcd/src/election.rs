@@ -28,10 +28,10 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::lease_client::LeaseClient;
 use crate::api::request_op::Request;
 use crate::api::{Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::calls::Failure;
-use crate::enter::marker;
+use crate::client::Failure;
+use crate::preflight::marker;
+use crate::read_lease::Sole;
 use crate::shared::Shared;
-use crate::sole::Sole;
 
 /// How long a dead master keeps the leadership. etcd checks twice a second for leases that have ended.
 const TTL_SECONDS: i64 = 3;

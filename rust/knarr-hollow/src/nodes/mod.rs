@@ -4,6 +4,8 @@
 //! interval, so that the renewals are spread evenly whatever the number of nodes. Each node has its own connection as
 //! long as there are enough; further nodes share them.
 
+mod pods;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -16,10 +18,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
+use self::pods::Pods;
 use crate::Template;
-use crate::hold::{Figures, Nobody, Watch, chance};
-use crate::pods::Pods;
 use crate::sample::{Failure, Sample, call, revision_in, send};
+use crate::watch::{Figures, Nobody, Watch, chance};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
 const TOGETHER: usize = 256;

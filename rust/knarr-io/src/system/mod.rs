@@ -1,0 +1,6 @@
+//! The operating system's clocks, disks, randomness and condition variables.
+
+pub mod clock;
+pub mod condvar;
+pub mod disk;
+pub mod rng;
